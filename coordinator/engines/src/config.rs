@@ -1,5 +1,6 @@
 //! Reads what a plan needs from `config.json`, `adapter_config.json` or a GGUF header.
 
+use crate::cache::{Attention, Cache, HEADS, dimension, number};
 use crate::gguf;
 use crate::weights::{Format, Weights};
 use coordinator_admission::Rejection;
@@ -7,10 +8,6 @@ use serde_json::Value;
 
 /// How much of [`Weights::config`] to read.
 pub const HEADER_BYTES: u64 = 4 << 20;
-/// Engines store keys and values with 16 bits by default.
-const CACHE_VALUE_BYTES: u64 = 2;
-/// Larger counts of layers, heads or dimensions are treated as unknown, so that their product cannot overflow.
-const MAX_DIMENSION: u64 = 1 << 18;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum ModelConfig {
@@ -28,19 +25,21 @@ pub struct Architecture {
     pub(crate) max_context: Option<u64>,
     /// Whether the configuration may allow more than `max_context`, for example by RoPE scaling.
     pub(crate) may_extend_context: bool,
-    pub(crate) cache: Option<CacheShape>,
-    /// Whether some layers cache only a window or a fixed state, which makes `cache` an upper bound.
-    pub(crate) has_bounded_layers: bool,
+    pub(crate) cache: Option<Cache>,
+    /// Why the cache may be smaller, as the end of the sentence "The estimate ignores ...".
+    pub(crate) cache_doubt: Option<&'static str>,
     pub(crate) is_float32: bool,
-    pub(crate) is_embedding: bool,
+    pub(crate) has_audio_input: bool,
+    /// Only for GGUF: the other engines detect it.
+    pub(crate) pooling: Option<Pooling>,
 }
 
+/// How an embedding model or a reranker reduces a text to one result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct CacheShape {
-    /// Tensor parallelism splits the cache by these heads, and no further.
-    pub heads: u64,
-    /// Size of one token in one head, over all layers.
-    pub head_bytes: u64,
+pub(crate) enum Pooling {
+    MeanOrFirstToken,
+    LastToken,
+    Rank,
 }
 
 impl ModelConfig {
@@ -52,7 +51,7 @@ impl ModelConfig {
         if weights.format == Format::Gguf {
             let metadata = gguf::metadata(header)
                 .ok_or_else(|| invalid("it is not a GGUF file of version 2 or 3"))?;
-            return Ok(from_gguf(&metadata.into()));
+            return Ok(from_gguf(&metadata.into(), &weights.config.path));
         }
         // Python writes these non-standard numbers, for example in the configuration of Mamba layers.
         let text = String::from_utf8_lossy(header)
@@ -90,10 +89,13 @@ fn check_language_model(config: &Value) -> Result<(), Rejection> {
     }
 }
 
-fn dimension(value: &Value) -> Option<u64> {
-    value
-        .as_u64()
-        .filter(|number| (1..=MAX_DIMENSION).contains(number))
+/// Returns the `model_type`, or else the beginning of the class name.
+fn family(config: &Value) -> String {
+    let class = config["architectures"][0].as_str().unwrap_or_default();
+    match config["model_type"].as_str() {
+        Some(name) => name.trim_end_matches("_text").to_owned(),
+        None => class.split("For").next().unwrap_or(class).to_lowercase(),
+    }
 }
 
 fn from_transformers(outer: &Value) -> Architecture {
@@ -102,40 +104,29 @@ fn from_transformers(outer: &Value) -> Architecture {
         .get("text_config")
         .filter(|text| text.is_object())
         .unwrap_or(outer);
-    let number = |keys: &[&str]| keys.iter().find_map(|key| dimension(&config[key]));
-    let heads = number(&["num_attention_heads", "n_head", "n_heads"]);
-    let cache = || {
-        let layers = number(&["num_hidden_layers", "n_layer", "n_layers", "num_layers"])?;
-        let (heads, values) = match number(&["kv_lora_rank"]) {
-            // Multi-head latent attention caches one compressed vector for all heads.
-            Some(rank) => (1, rank + number(&["qk_rope_head_dim"])?),
-            None => {
-                let size = number(&["head_dim"]).or_else(|| {
-                    Some(number(&["hidden_size", "n_embd", "d_model"])?.div_ceil(heads?))
-                })?;
-                let shared = (config["multi_query"] == true).then_some(1);
-                (
-                    number(&["num_key_value_heads", "num_kv_heads"])
-                        .or(shared)
-                        .or(heads)?,
-                    2 * size,
-                )
-            }
-        };
-        Some(CacheShape {
-            heads,
-            head_bytes: layers * values * CACHE_VALUE_BYTES,
-        })
+    let named = if config["model_type"].is_string() {
+        config
+    } else {
+        outer
     };
-    let mut layer_types = config["layer_types"].as_array().into_iter().flatten();
-    let has_window = config["sliding_window"].is_u64() && config["use_sliding_window"] != false;
+
+    let cache = Cache::of(config, &family(named));
+    let cache_doubt = if cache.as_ref().is_some_and(|cache| cache.unknown.is_some()) {
+        Some("that an unknown architecture may cache less")
+    } else if !outer["quantization_config"]["kv_cache_scheme"].is_null() {
+        Some("that the engine may quantise this model's KV cache")
+    } else {
+        None
+    };
+
     Architecture {
-        heads,
+        heads: number(config, HEADS),
         max_context: [
             "max_position_embeddings",
             "n_positions",
             "max_seq_len",
             "seq_length",
+            "max_target_positions",
         ]
         .iter()
         .find_map(|key| config[key].as_u64().filter(|tokens| *tokens > 0)),
@@ -143,13 +134,16 @@ fn from_transformers(outer: &Value) -> Architecture {
             || ["rope_scaling", "rope_parameters"]
                 .iter()
                 .any(|key| config[key].to_string().contains("factor")),
-        cache: cache(),
-        has_bounded_layers: has_window || layer_types.any(|kind| kind != "full_attention"),
+        cache,
+        cache_doubt,
         is_float32: outer["quantization_config"].is_null()
             && ["dtype", "torch_dtype"]
                 .iter()
                 .any(|key| outer[key] == "float32"),
-        is_embedding: false,
+        has_audio_input: outer["audio_config"].is_object()
+            || outer["audio_token_index"].is_u64()
+            || outer.to_string().contains("num_mel_bins"),
+        pooling: None,
     }
 }
 
@@ -185,7 +179,7 @@ fn from_peft(config: &Value) -> Result<ModelConfig, Rejection> {
     })
 }
 
-fn from_gguf(metadata: &Value) -> ModelConfig {
+fn from_gguf(metadata: &Value, path: &str) -> ModelConfig {
     if metadata["general.type"] == "adapter" {
         return ModelConfig::Adapter { base: None };
     }
@@ -199,11 +193,28 @@ fn from_gguf(metadata: &Value) -> ModelConfig {
         let key = number("attention.key_length")
             .or_else(|| Some(number("embedding_length")?.div_ceil(heads?)))?;
         let value = number("attention.value_length").unwrap_or(key);
-        Some(CacheShape {
+        // An upper bound, because a replica on CPUs reserves its estimate and is killed if it uses more.
+        let all_layers = Attention {
             heads: get("attention.head_count_kv").map_or(heads, dimension)?,
-            head_bytes: number("block_count")? * (key + value) * CACHE_VALUE_BYTES,
+            values: number("block_count")? * (key + value),
+            window: None,
+        };
+        Some(Cache {
+            attention: vec![all_layers],
+            ..Cache::default()
         })
     };
+
+    // A converted cross-encoder has no pooling type, and older ones have no labels either.
+    let is_cross_encoder = family.contains("bert")
+        && (get("classifier.output_labels").is_some() || path.to_lowercase().contains("rerank"));
+    let pooling = match number("pooling_type") {
+        Some(3) => Some(Pooling::LastToken),
+        Some(4) => Some(Pooling::Rank),
+        Some(_) => Some(Pooling::MeanOrFirstToken),
+        None => is_cross_encoder.then_some(Pooling::Rank),
+    };
+
     ModelConfig::Model(Architecture {
         heads,
         max_context: get("context_length")
@@ -211,10 +222,12 @@ fn from_gguf(metadata: &Value) -> ModelConfig {
             .filter(|tokens| *tokens > 0),
         may_extend_context: false,
         cache: cache(),
-        has_bounded_layers: number("attention.sliding_window")
+        cache_doubt: number("attention.sliding_window")
             .or(number("ssm.state_size"))
-            .is_some(),
+            .or(number("attention.kv_lora_rank"))
+            .map(|_| "that some layers cache less than full attention"),
         is_float32: false,
-        is_embedding: number("pooling_type").is_some(),
+        has_audio_input: false,
+        pooling,
     })
 }

@@ -4,7 +4,9 @@
 //! the resulting run like any other, and the node enforces its memory cap. The engine's command line is completed on
 //! the node, by `engineersofai_platform.engines`.
 
+mod cache;
 mod config;
+mod files;
 mod flags;
 mod gguf;
 mod memory;

@@ -1,6 +1,6 @@
 //! Estimates the memory of a model on one device, and the context length that fits next to the weights.
 
-use crate::config::Architecture;
+use crate::config::{Architecture, Pooling};
 use crate::flags::Flags;
 use coordinator_admission::Rejection;
 use platform_spec::services::{Engine, LlmMemory};
@@ -15,6 +15,9 @@ const MIN_CONTEXT: u64 = 4096;
 /// llama.cpp allocates the whole context of each slot at its start, so the model's maximum is a poor default.
 const LLAMA_GPU_CONTEXT: u64 = 32_768;
 const LLAMA_SLOTS: u64 = 4;
+const MIN_LLAMA_BATCH: u64 = 512;
+/// llama.cpp's buffers grow with its batch size.
+const MAX_LLAMA_BATCH: u64 = 8192;
 /// llama.cpp rounds the context of a slot up to a multiple of this.
 const CONTEXT_STEP: u64 = 256;
 
@@ -60,15 +63,55 @@ fn parallelism(model: &Architecture, flags: Flags<'_>, gpus: u64) -> Result<(u64
             "put --gpus {used} before --, or remove the flags: tensor parallelism follows --gpus"
         )));
     }
-    match model.heads.filter(|heads| !heads.is_multiple_of(tensor)) {
-        Some(heads) => Err(Rejection::invalid(format!(
-            "the model's {heads} attention heads cannot be split among {tensor} GPUs"
+
+    let indivisible = |heads: u64, kind: &str| {
+        Rejection::invalid(format!(
+            "the model's {heads} {kind} heads cannot be split among {tensor} GPUs"
         ))
         .allowed(format!("a number of GPUs that divides {heads}"))
         .hint(format!(
             "or split it by layers: -- --pipeline-parallel-size {gpus}"
-        ))),
-        None => Ok((tensor, pipeline)),
+        ))
+    };
+    if let Some(heads) = model.heads.filter(|heads| !heads.is_multiple_of(tensor)) {
+        return Err(indivisible(heads, "attention"));
+    }
+    let cache = model.cache.as_ref();
+    if let Some(heads) = cache.and_then(|cache| cache.indivisible_heads(tensor)) {
+        return Err(indivisible(heads, "KV"));
+    }
+    Ok((tensor, pipeline))
+}
+
+/// Returns the longest context that fits, by binary search. It is at least `MIN_CONTEXT`, unless `max` is less.
+fn longest_context(max: u64, fits: impl Fn(u64) -> bool) -> u64 {
+    if fits(max) {
+        return max;
+    }
+    let mut low = 0;
+    let mut high = max;
+    while high - low > 1 {
+        let middle = low.midpoint(high);
+        if fits(middle) {
+            low = middle;
+        } else {
+            high = middle;
+        }
+    }
+    (low - low % CONTEXT_STEP).max(MIN_CONTEXT).min(max)
+}
+
+/// Returns how llama.cpp pools: as the user's flags say, or else as the model does.
+fn pooling(model: &Architecture, flags: Flags<'_>) -> Option<Pooling> {
+    if flags.engine != Engine::LlamaCpp {
+        return None;
+    }
+    match flags.find("--pooling") {
+        Some((_, "last")) => Some(Pooling::LastToken),
+        Some((_, "rank")) => Some(Pooling::Rank),
+        Some(_) => Some(Pooling::MeanOrFirstToken),
+        None if flags.find("--rerank --reranking").is_some() => Some(Pooling::Rank),
+        None => model.pooling,
     }
 }
 
@@ -88,9 +131,10 @@ pub(crate) fn estimate(
     };
     let loaded_bytes = size_bytes.saturating_mul(width) / if model.is_float32 { 2 } else { 1 };
     let weights_mib = loaded_bytes.div_ceil(tensor * pipeline * MIB);
-    let token_bytes = model
-        .cache
-        .map(|cache| (cache.heads.div_ceil(tensor) * cache.head_bytes * width).div_ceil(pipeline));
+    let cache_bytes = |tokens: u64| {
+        let bytes = model.cache.as_ref()?.bytes(tokens, tensor);
+        Some(bytes.saturating_mul(width).div_ceil(pipeline))
+    };
     let overhead_mib = WORKING_MIB
         + device
             .gpu_model
@@ -100,13 +144,13 @@ pub(crate) fn estimate(
         .saturating_sub(weights_mib + overhead_mib)
         .saturating_mul(MIB);
     let fitting = |slots: u64| {
-        let tokens = token_bytes.map_or(u64::MAX, |bytes| spare_bytes / bytes / slots);
-        (tokens - tokens % CONTEXT_STEP)
-            .max(MIN_CONTEXT)
-            .min(model.max_context.unwrap_or(MIN_CONTEXT))
+        longest_context(model.max_context.unwrap_or(MIN_CONTEXT), |tokens| {
+            cache_bytes(tokens).is_none_or(|bytes| bytes <= spare_bytes / slots)
+        })
     };
+
     let requested = flags.count(flags.names().context)?;
-    let (context_tokens, cache_tokens, added) = if flags.engine != Engine::LlamaCpp {
+    let (mut context_tokens, cache_tokens, mut added) = if flags.engine != Engine::LlamaCpp {
         let context = requested.unwrap_or_else(|| fitting(1));
         (context, context, format!("--tensor-parallel-size {tensor}"))
     } else if flags.find(flags.names().context).is_some() {
@@ -120,7 +164,7 @@ pub(crate) fn estimate(
         )
     } else {
         let slots = flags.count("--parallel -np")?.unwrap_or(LLAMA_SLOTS);
-        let context = fitting(slots).min(if gpus > 0 && token_bytes.is_some() {
+        let context = fitting(slots).min(if gpus > 0 && model.cache.is_some() {
             LLAMA_GPU_CONTEXT
         } else {
             MIN_CONTEXT
@@ -131,12 +175,30 @@ pub(crate) fn estimate(
             format!("--parallel {slots} --ctx-size {}", context * slots),
         )
     };
+
+    if let Some(pooling) = pooling(model, flags) {
+        added += if pooling == Pooling::Rank {
+            " --reranking"
+        } else {
+            " --embeddings"
+        };
+        // Any other pooling needs the complete text in one batch, which has 512 tokens by default.
+        if pooling != Pooling::LastToken {
+            let given = flags
+                .count("--ubatch-size -ub")?
+                .or(flags.count("--batch-size -b")?);
+            let batch = given.unwrap_or(context_tokens.clamp(MIN_LLAMA_BATCH, MAX_LLAMA_BATCH));
+            context_tokens = context_tokens.min(batch);
+            added = format!("{added} --batch-size {batch} --ubatch-size {batch}");
+        }
+    }
+
     Ok(Estimate {
         memory: LlmMemory {
             gpu_model: device.gpu_model.map(str::to_owned),
             available_mib: device.available_mib,
             weights_mib,
-            cache_mib: token_bytes.map(|bytes| bytes.saturating_mul(cache_tokens).div_ceil(MIB)),
+            cache_mib: cache_bytes(cache_tokens).map(|bytes| bytes.div_ceil(MIB)),
             cache_tokens,
             overhead_mib,
             context_tokens,

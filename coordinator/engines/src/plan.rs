@@ -15,8 +15,9 @@ const SGLANG_PORT: u16 = 30_000;
 const WORKER_MEMORY_MIB: u64 = 8 << 10;
 
 /// Returns the package that is installed unless the user provides the engine. llama.cpp's authors publish none.
-pub fn requirement(engine: Engine) -> Option<&'static str> {
-    match engine {
+pub fn requirement(model: &Model) -> Option<&'static str> {
+    match model.engine {
+        Engine::Vllm if model.architecture.has_audio_input => Some("vllm[audio]==0.36.0"),
         Engine::Vllm => Some("vllm==0.36.0"),
         Engine::Sglang => Some("sglang==1.0.1"),
         Engine::LlamaCpp => None,
@@ -278,8 +279,13 @@ fn context_warnings(model: &Model, flags: Flags<'_>, memory: &LlmMemory) -> Vec<
     let max_context = model.architecture.max_context.unwrap_or(0);
     let is_automatic =
         model.engine != Engine::LlamaCpp && flags.find(flags.names().context).is_none();
-    if memory.cache_mib.is_none() {
+    let cache = model.architecture.cache.as_ref();
+    if cache.is_none() {
         vec!["the model's configuration does not give the size of its KV cache, so the estimate leaves it out".to_owned()]
+    } else if let Some(unknown) = cache.and_then(|cache| cache.unknown.as_ref()) {
+        vec![format!(
+            "the {unknown} is unknown, so the estimate of the KV cache and of the context that fits may be wrong"
+        )]
     } else if is_automatic && memory.context_tokens < max_context {
         vec![format!(
             "only about {} of the model's {max_context} tokens of context fit in memory",
@@ -295,8 +301,8 @@ fn doubt<'a>(model: &Model, flags: Flags<'a>, memory: &LlmMemory) -> Option<&'a 
     let weights_fit = memory.weights_mib + memory.overhead_mib < memory.available_mib;
     if let Some((flag, _)) = flags.find(flags.names().unmodelled) {
         Some(flag)
-    } else if weights_fit && model.architecture.has_bounded_layers {
-        Some("that some layers cache only a part of the context")
+    } else if weights_fit && model.architecture.cache_doubt.is_some() {
+        model.architecture.cache_doubt
     } else if memory.gpu_model.is_none()
         && memory.needed_mib() - memory.overhead_mib < memory.available_mib
     {
@@ -370,11 +376,5 @@ fn launcher_command(model: &Model, name: &str, gpus: &[&DeviceDescription]) -> V
             .collect::<BTreeSet<_>>(),
     );
     command.push("--".to_owned());
-    command.extend(
-        model
-            .architecture
-            .is_embedding
-            .then(|| "--embeddings".to_owned()),
-    );
     command
 }

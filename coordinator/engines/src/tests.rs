@@ -1,6 +1,6 @@
 //! Plans for models with the dimensions of well-known ones.
 
-use crate::{Format, Model, ModelConfig, Plan, Weights, plan};
+use crate::{Format, Model, ModelConfig, Plan, Weights, plan, requirement};
 use coordinator_admission::{NodeDescription, Rejection};
 use platform_spec::datasets::DataFile;
 use platform_spec::services::Engine;
@@ -249,5 +249,211 @@ fn gguf_header_may_end_anywhere() {
     );
     for length in 0..header.len() {
         assert_eq!(parse(Format::Gguf, &header[..length]).is_ok(), length >= 24);
+    }
+}
+
+/// A model of 12 layers, each of which caches 4 MiB for 1,024 tokens unless `changes` say otherwise.
+fn twelve_layers(changes: &Value, gib: u64) -> Model {
+    let mut config = json!({
+        "num_hidden_layers": 12, "num_attention_heads": 48, "num_key_value_heads": 8, "head_dim": 128,
+        "max_position_embeddings": 1 << 22,
+    });
+    for (key, value) in changes.as_object().expect("an object") {
+        config[key] = value.clone();
+    }
+    model(&config, gib)
+}
+
+#[test]
+fn cache_follows_the_layer_types() {
+    let alternating = |kind: &'static str| [kind, "full_attention"].repeat(6);
+    let sliding = alternating("sliding_attention");
+    let marks = [0, 1, 1].repeat(4);
+    // With 10K tokens, a full layer takes 40 MiB.
+    let cases = [
+        (json!({}), 480),
+        (json!({"sliding_window": 1024}), 48),
+        (json!({"sliding_window": 65_536}), 480),
+        (
+            json!({"sliding_window": 1024, "use_sliding_window": false}),
+            480,
+        ),
+        (
+            json!({"sliding_window": 1024, "max_window_layers": 10}),
+            400 + 8,
+        ),
+        (
+            json!({"sliding_window": 1024, "model_type": "gemma3_text"}),
+            80 + 40,
+        ),
+        (
+            json!({"sliding_window": 1024, "layer_types": sliding}),
+            240 + 24,
+        ),
+        (
+            json!({"sliding_window": 1024, "layer_types": sliding, "num_global_key_value_heads": 2, "global_head_dim": 256}),
+            120 + 24,
+        ),
+        (
+            json!({"sliding_window": 1024, "hybrid_layer_pattern": marks, "swa_num_key_value_heads": 16, "v_head_dim": 64}),
+            120 + 48,
+        ),
+        (
+            json!({"sliding_window": 1024, "compress_ratios": [0, 4]}),
+            48 + 5,
+        ),
+        (json!({"attention_chunk_size": 2048}), 120 + 72),
+        (json!({"num_kv_shared_layers": 8}), 160),
+        (json!({"per_layer_config": {"03": {"head_dim": 256}}}), 520),
+        (
+            json!({"block_configs": [{"attention": {"no_op": true}}, {"attention": {"n_heads_in_group": 24}}]}),
+            400 + 10,
+        ),
+        (
+            json!({
+                "layer_types": alternating("linear_attention"),
+                "linear_num_value_heads": 16, "linear_value_head_dim": 128, "linear_key_head_dim": 128,
+            }),
+            240 + 6,
+        ),
+        (
+            json!({"hybrid_override_pattern": "MEM*M-MEM*EE", "mamba_num_heads": 64, "mamba_head_dim": 64, "ssm_state_size": 128}),
+            80 + 10,
+        ),
+        (json!({"attn_layer_period": 8, "attn_layer_offset": 4}), 40),
+        (json!({"attn_layer_indices": []}), 0),
+    ];
+    for (changes, expected_mib) in cases {
+        let plan =
+            planned(&twelve_layers(&changes, 1), 1, None, "--max-model-len 10K").expect("fits");
+        assert_eq!(plan.memory.cache_mib, Some(expected_mib), "{changes}");
+        assert!(plan.warnings.is_empty(), "{changes}");
+    }
+}
+
+#[test]
+fn automatic_context_gets_what_the_windows_leave() {
+    let changes = json!({"sliding_window": 1024, "sliding_window_pattern": 12});
+    let plan = planned(&twelve_layers(&changes, 70), 1, None, "").expect("fits");
+    assert_eq!(plan.memory.context_tokens, (1024 - 11 * 4) / 4 * 1024);
+}
+
+#[test]
+fn unknown_architecture_is_rejected_only_for_its_weights() {
+    let long =
+        |changes: &Value, gib| planned(&twelve_layers(changes, gib), 1, None, "--max-model-len 4M");
+    assert!(long(&json!({"model_type": "llama"}), 1).is_err());
+    for changes in [
+        json!({"model_type": "novel"}),
+        json!({"layer_types": ["novel"]}),
+    ] {
+        let warnings = long(&changes, 1).expect("may fit").warnings.concat();
+        assert!(warnings.contains("\"novel\" is unknown"), "{warnings}");
+        assert!(long(&changes, 100).is_err());
+    }
+}
+
+#[test]
+fn kv_heads_are_split_or_replicated_evenly() {
+    let eight = twelve_layers(&json!({}), 1);
+    let rejection = planned(&eight, 6, None, "").expect_err("indivisible");
+    assert!(rejection.message.contains("8 KV heads"), "{rejection:?}");
+    assert!(planned(&eight, 6, None, "-pp 3").is_ok());
+
+    let two = twelve_layers(&json!({"num_key_value_heads": 2}), 1);
+    assert!(planned(&two, 6, None, "").is_ok());
+}
+
+#[test]
+fn only_redundant_files_are_left_out() {
+    let many_folders: Vec<_> = (0..400).map(|index| format!("{index}/a")).collect();
+    for (paths, expected) in [
+        (
+            "model.safetensors pytorch_model.bin tf_model.h5 README.md onnx/config.json original/a.pth 1_Pooling/config.json",
+            "{*.json,*.safetensors,1_Pooling/**}",
+        ),
+        (
+            "model.safetensors 2_Dense/pytorch_model.bin 3_Dense/model.safetensors 3_Dense/pytorch_model.bin",
+            "{*.json,*.safetensors,2_Dense/**,3_Dense/*.safetensors}",
+        ),
+        (
+            "pytorch_model.bin training_args.bin sparse_linear.pt bpe.codes code/ops/a.py checkpoint-50/model.safetensors",
+            "{*.codes,*.json,*.pt,code/**,pytorch_model*.bin}",
+        ),
+        (
+            "model-1.safetensors model-2.safetensors consolidated.safetensors mtp.safetensors",
+            "{*.json,model-*.safetensors,mtp*.safetensors}",
+        ),
+        (
+            "model.safetensors model.fp32-1.safetensors vocab a,{b}/c",
+            "{*.json,a??b?/**,model.safetensors,vocab}",
+        ),
+        (
+            &format!("model.safetensors {}", many_folders.join(" ")),
+            "**",
+        ),
+    ] {
+        let weights = Weights::in_folder(&files(&format!("config.json {paths}")), "");
+        assert_eq!(weights.expect("a model").pattern, expected);
+    }
+}
+
+#[test]
+fn audio_model_gets_the_same_vllm_with_its_decoders() {
+    let plain = requirement(&llama(1)).expect("a package");
+    let audio = requirement(&model(&json!({"num_mel_bins": 80}), 1)).expect("a package");
+    assert_eq!(audio, plain.replace("==", "[audio]=="));
+}
+
+/// A GGUF encoder with a context of 2,048 tokens and one more entry.
+fn gguf_encoder(key: &str, value: u32) -> Model {
+    let text = |text: &str| [&(text.len() as u64).to_le_bytes(), text.as_bytes()].concat();
+    let mut header = [&b"GGUF\x03\0\0\0"[..], &[0xff; 16]].concat();
+    header.extend([text("general.architecture"), vec![8, 0, 0, 0], text("bert")].concat());
+    for (key, value) in [("context_length", 2048), (key, value)] {
+        header.extend(text(&format!("bert.{key}")));
+        header.extend([4, value].map(u32::to_le_bytes).concat());
+    }
+
+    let Ok(ModelConfig::Model(architecture)) = parse(Format::Gguf, &header) else {
+        panic!("the header is not a model's");
+    };
+    Model {
+        engine: Engine::LlamaCpp,
+        architecture,
+        ..llama(1)
+    }
+}
+
+#[test]
+fn llama_cpp_pools_texts_as_long_as_the_plan_says() {
+    for (key, value, flags, ending, context) in [
+        (
+            "pooling_type",
+            1,
+            "",
+            "--embeddings --batch-size 2048 --ubatch-size 2048",
+            2048,
+        ),
+        (
+            "pooling_type",
+            1,
+            "-ub 1024",
+            "--ubatch-size 1024 -ub 1024",
+            1024,
+        ),
+        ("pooling_type", 3, "", "--embeddings", 2048),
+        (
+            "classifier.output_labels",
+            0,
+            "",
+            "--reranking --batch-size 2048 --ubatch-size 2048",
+            2048,
+        ),
+    ] {
+        let plan = planned(&gguf_encoder(key, value), 0, None, flags).expect("fits");
+        let command = plan.run.command.join(" ");
+        assert!(command.ends_with(ending), "{command}");
+        assert_eq!(plan.memory.context_tokens, context);
     }
 }

@@ -1,14 +1,15 @@
 //! Chooses the files that an engine needs. A repository often has the same weights in many formats and quantisations.
 
+use crate::files::glob;
 use coordinator_admission::Rejection;
 use platform_spec::datasets::DataFile;
 use platform_spec::services::Engine;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The quantisation that llama.cpp also takes by default.
 const DEFAULT_QUANTISATION: &str = "Q4_K_M";
-/// Configuration, tokenizer, chat template and custom code.
-const SUPPORT_FILES: &str = "*.json,*.jinja,*.txt,*.model*,*.tiktoken,*.py";
+/// Marks of a second copy of the weights in another precision.
+const VARIANTS: [&str; 3] = [".fp32", ".fp16", ".bf16"];
 /// Beginnings and endings of the names of weight files, in order of preference.
 const MODEL_FILES: &[(&str, &str)] = &[
     ("model", ".safetensors"),
@@ -55,21 +56,21 @@ impl Weights {
         let named = files
             .iter()
             .filter_map(|file| Some((file.path.strip_prefix(folder)?, file)));
-        let named: BTreeMap<_, _> = named.filter(|(name, _)| !name.contains('/')).collect();
+        let named: BTreeMap<_, _> = named.collect();
+        let paths: BTreeSet<&str> = named.keys().copied().collect();
+
         let find = |format, config: &str, patterns: &[(&str, &str)]| {
             let config = *named.get(config)?;
-            patterns.iter().find_map(|(start, end)| {
-                let parts = named
-                    .iter()
-                    .filter(|(name, _)| name.starts_with(start) && name.ends_with(end));
-                Some(Self {
-                    format,
-                    config: config.clone(),
-                    pattern: format!("{folder}{{{start}*{end},{SUPPORT_FILES}}}"),
-                    size_bytes: parts
-                        .map(|(_, file)| file.size_bytes)
-                        .reduce(u64::saturating_add)?,
-                })
+            let mut candidates = patterns
+                .iter()
+                .map(|(start, end)| shards(&paths, start, end));
+            let parts = candidates.find(|parts| !parts.is_empty())?;
+            let sizes = parts.iter().map(|name| named[name].size_bytes);
+            Some(Self {
+                format,
+                config: config.clone(),
+                pattern: format!("{folder}{}", glob(&paths, &parts)),
+                size_bytes: sizes.fold(0, u64::saturating_add),
             })
         };
         find(Format::Peft, "adapter_config.json", ADAPTER_FILES)
@@ -134,6 +135,15 @@ impl Weights {
                 .fold(0, u64::saturating_add),
         }))
     }
+}
+
+/// Returns the files of the top folder with that beginning and ending. Variants count only if there are no others.
+fn shards<'a>(paths: &BTreeSet<&'a str>, start: &str, end: &str) -> Vec<&'a str> {
+    let (variants, plain): (Vec<&str>, Vec<&str>) = paths
+        .iter()
+        .filter(|name| !name.contains('/') && name.starts_with(start) && name.ends_with(end))
+        .partition(|name| VARIANTS.iter().any(|mark| name.contains(mark)));
+    if plain.is_empty() { variants } else { plain }
 }
 
 /// Splits `NAME-00001-of-00003.gguf` into the name and the number of parts.

@@ -31,7 +31,7 @@ pub async fn plan(
     };
     let model = Box::pin(finder.attach_model(&request, &mut run)).await?;
     let engine = model.engine;
-    let requirement = coordinator_engines::requirement(engine).filter(|_| !request.has_engine);
+    let requirement = coordinator_engines::requirement(&model).filter(|_| !request.has_engine);
     if let Some(requirement) = requirement.filter(|_| run.gpus == Some(0)) {
         return Err(ApiError::invalid(format!("{requirement} needs a GPU"))
             .hint("deploy a GGUF version of the model, which llama.cpp runs on CPUs, or give an --image with a CPU build"));
