@@ -3,6 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// Preferred port of a service that names none.
+pub const DEFAULT_SERVICE_PORT: u16 = 8000;
+
 /// Where a run's command serves HTTP/1.1.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

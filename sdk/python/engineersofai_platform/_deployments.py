@@ -8,7 +8,7 @@ from ._errors import PlatformError
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
     from typing import Any, Optional, Union
 
     from ._registered import ModelVersion
@@ -97,6 +97,7 @@ def deploy(
     bypass_pipeline: bool = False,
     overrides: Optional[Mapping[str, Any]] = None,
     reason: Optional[str] = None,
+    access: Union[str, Sequence[str], None] = None,
 ) -> Deployment:
     """Deploys a registered model to staging or, with `production`, to the URL path `/NAME`.
 
@@ -104,6 +105,9 @@ def deploy(
 
     `version` defaults to the newest. `overrides` needs a `reason`, and can set `replicas`, `gpus`, `cpu_milli`,
     `memory_mib`, and a `metric` such as `"rmse<=3.5"`. Raises PlatformError if the platform rejects the request.
+
+    `access` says who may call: `"tenant"`, `"all"`, or a list of tenants besides your own. Without it, a deployment
+    keeps its access.
 
     In a pipeline, this waits for the decision. A rejected version does not raise there; check `state` and `detail`.
     """
@@ -123,6 +127,8 @@ def deploy(
     for key, value in (("version", version), ("pool", pool), ("reason", reason)):
         if value is not None:
             body[key] = value
+    if access is not None:
+        body["access"] = access if isinstance(access, str) else ",".join(["tenant", *access])
     if _process.pipeline is not None:
         decided: Deployment = _process.pipeline.deploy(body)
         return decided

@@ -1,5 +1,6 @@
 //! Platform-wide settings managed by administrators.
 
+mod access;
 mod delivery;
 mod exceptions;
 mod finance;
@@ -15,6 +16,7 @@ mod serving;
 mod settings;
 mod sso;
 
+pub use access::*;
 pub use delivery::*;
 pub use exceptions::Exception;
 pub use finance::*;

@@ -1,5 +1,8 @@
 //! Defaults and limits of deployments, which administrators set in the policy.
 
+use super::access::DeploymentAccess;
+use crate::InvalidValue;
+use crate::images::check_image;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -32,9 +35,23 @@ pub struct ServingPolicy {
     /// Container image on which the environment of a model is built, by framework. `default` applies to all others.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub images: BTreeMap<String, String>,
+    /// Default access of deployments. Unchanged if omitted. Responses include it only on request, and omit `all`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access: Option<DeploymentAccess>,
 }
 
 impl ServingPolicy {
+    /// Validates a client's settings, and keeps those of `before` that older clients do not send.
+    pub(super) fn replacing(mut self, before: &Self) -> Result<Self, InvalidValue> {
+        self.images
+            .values()
+            .try_for_each(|image| check_image(image))?;
+
+        let access = self.access.or_else(|| before.access.clone());
+        self.access = access.filter(|access| *access != DeploymentAccess::All);
+        Ok(self)
+    }
+
     /// Returns the base image for serving models of `framework`.
     pub fn image(&self, framework: &str) -> Option<&String> {
         let named = self.images.get(framework);
@@ -56,6 +73,7 @@ impl Default for ServingPolicy {
             busy_percent: 70,
             staging_sleeps_after_ms: 15 * 60 * 1000,
             images: BTreeMap::new(),
+            access: None,
         }
     }
 }
@@ -70,4 +88,24 @@ pub struct Override {
     pub before: String,
     /// Value in use.
     pub after: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_access_stays_if_omitted_and_is_removed_by_all() {
+        let with = |access| ServingPolicy {
+            access: DeploymentAccess::parse(access).ok(),
+            ..ServingPolicy::default()
+        };
+        let before = with("tenant");
+
+        assert_eq!(
+            ServingPolicy::default().replacing(&before),
+            Ok(with("tenant"))
+        );
+        assert_eq!(with("all").replacing(&before), Ok(ServingPolicy::default()));
+    }
 }

@@ -169,7 +169,7 @@ dual_struct! {
         /// Defaults and limits of deployments.
         #[serde(default)]
         pub serving: ServingPolicy = match wire.serving {
-            Some(serving) => serving.images.values().try_for_each(|image| check_image(image)).and(Ok(serving))?,
+            Some(serving) => serving.replacing(&before.serving)?,
             None => before.serving.clone(),
         },
         /// Responses to device and node faults.

@@ -5,6 +5,7 @@ use crate::runs::submit::data_args::DataArgs;
 use clap::{Args, ValueEnum};
 use cli_client::parse;
 use platform_proto::http::{DeploymentOverrides, DeploymentRequest};
+use platform_spec::DeploymentAccess;
 use std::path::PathBuf;
 
 const REPLICAS: &str = "Replicas";
@@ -74,12 +75,21 @@ pub struct Deploy {
     /// Show the planned release without deploying it
     #[arg(long)]
     pub dry_run: bool,
-    /// How long a request may wait for data from a replica: 10m [default: 1m]
+    /// How long a request may wait for data from a replica: 5m [default: 1m, or 10m for an LLM]
     #[arg(long = "timeout", value_name = "TIME", value_parser = parse::duration_ms, help_heading = GATEWAY)]
     pub timeout_ms: Option<u64>,
     /// Origin whose pages may call the deployment, such as https://app.example.com, or *; repeatable
     #[arg(long = "cors-origin", value_name = "ORIGIN", help_heading = GATEWAY)]
     pub cors_origins: Vec<String>,
+    /// Who may call: tenant, all, or TENANT,... besides your own [default: unchanged, or as the policy says]
+    #[arg(long, value_name = "WHO", value_parser = settings::access, help_heading = GATEWAY)]
+    pub access: Option<DeploymentAccess>,
+    /// Maximum size of a request body: 200M [default: 64M, or 16M for the model server]
+    #[arg(long = "max-body", value_name = "SIZE", value_parser = parse::size_bytes, help_heading = GATEWAY)]
+    pub max_body_bytes: Option<u64>,
+    /// Replace a replica that stays unhealthy for this long; 0 never does [default: 30s]
+    #[arg(long = "unhealthy-timeout", value_name = "TIME", value_parser = settings::unhealthy_timeout_ms, help_heading = REPLICAS)]
+    pub unhealthy_timeout_ms: Option<u64>,
     /// The engine of a language model.
     #[command(flatten)]
     pub llm: LlmArgs,
@@ -214,6 +224,9 @@ impl Deploy {
             dry_run: self.dry_run,
             service: None,
             timeout_ms: self.timeout_ms,
+            unhealthy_timeout_ms: self.unhealthy_timeout_ms,
+            max_body_bytes: self.max_body_bytes,
+            access: self.access.clone(),
             cors_origins: origins
                 .map(|origin| origin.trim_end_matches('/').to_ascii_lowercase())
                 .collect(),

@@ -1,7 +1,7 @@
 //! `platform deployments`: inspects and manages deployed models.
 
 use super::release::{path, select_release};
-use super::{drift, open, rollout, token_usage};
+use super::{drift, open, restart, rollout, settings, token_usage};
 use crate::runs::logs::{self, Logs};
 use clap::{Args, Subcommand};
 use cli_client::{Client, time_zone};
@@ -11,6 +11,7 @@ use platform_proto::http::{
     DeploymentChange, DeploymentList, DeploymentRequest, DeploymentView, ReportWithGaps,
     TrafficHistory,
 };
+use platform_spec::DeploymentAccess;
 use std::path::PathBuf;
 
 /// `platform deployments`.
@@ -125,6 +126,25 @@ Examples:
         #[command(flatten)]
         change: ReleaseChangeArgs,
     },
+    /// Replace the replicas of a release
+    ///
+    /// Each replica serves until its replacement is ready, or makes room for it if there is no other.
+    Restart(restart::Restart),
+    /// Change who may call a deployment
+    Access {
+        /// Model
+        #[arg(value_name = "NAME")]
+        name: String,
+        /// Who may call: tenant, all, or TENANT,... besides the deployment's own
+        #[arg(value_name = "WHO", value_parser = settings::access)]
+        access: DeploymentAccess,
+        /// Reason to record in the audit log
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+        /// Check the request without changing anything
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Pause a rollout
     Pause {
         /// Target release and reason.
@@ -226,6 +246,21 @@ pub async fn run(client: &Client, printer: &Printer, action: Deployments) -> Out
                     },
                 ),
             )
+        }
+        Deployments::Restart(args) => return restart::run(client, printer, args).await,
+        Deployments::Access {
+            name,
+            access,
+            reason,
+            dry_run,
+        } => {
+            let request = DeploymentChange {
+                access: Some(access),
+                reason,
+                dry_run,
+                ..DeploymentChange::default()
+            };
+            ("access", (name, request))
         }
         Deployments::Rollback { change } => ("rollback", change.request()),
         Deployments::Pause { change } => ("pause", change.request()),

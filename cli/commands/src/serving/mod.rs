@@ -10,6 +10,7 @@ mod llm;
 pub mod open;
 pub mod predict;
 mod release;
+mod restart;
 mod rollout;
 pub mod service;
 pub mod settings;

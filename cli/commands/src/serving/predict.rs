@@ -324,8 +324,7 @@ mod tests {
             tenant: "nlp".to_owned(),
             production,
             url: url.map(str::to_owned),
-            releases: Vec::new(),
-            rollback: None,
+            ..DeploymentView::default()
         };
         assert!(lacks_gateway(&deployment(Some(1), None), None));
         assert!(lacks_gateway(&deployment(Some(1), None), Some(1)));

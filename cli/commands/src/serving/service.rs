@@ -13,10 +13,8 @@ use cli_project::pack::{Listing, Package};
 use platform_proto::http::{
     DeploymentRequest, DeploymentView, LaunchOptions, RunSpec, ServiceRequest,
 };
-use platform_spec::services::{HttpServer, ServiceRouting};
+use platform_spec::services::{DEFAULT_SERVICE_PORT, HttpServer, ServiceRouting};
 use std::path::Path;
-
-const DEFAULT_PORT: u16 = 8000;
 
 /// A service as the client describes it.
 pub struct PreparedService {
@@ -101,7 +99,7 @@ fn prepare_command(args: &Deploy) -> Result<PreparedService, Failure> {
     )?;
     let spec = prepared.spec;
     let http = HttpServer {
-        port: Some(args.service.port.unwrap_or(DEFAULT_PORT)),
+        port: Some(args.service.port.unwrap_or(DEFAULT_SERVICE_PORT)),
         health: args.service.health.clone(),
     };
     let run = RunSpec {

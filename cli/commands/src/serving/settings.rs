@@ -4,6 +4,7 @@ use cli_client::parse::{cpus_milli, duration_ms, size_mib};
 use cli_output::failure::Failure;
 use cli_project::detect::Framework;
 use platform_proto::http::{DeploymentOverrides, ServingPolicy};
+use platform_spec::DeploymentAccess;
 
 /// A parsed `--override` argument.
 #[derive(Debug, Clone, PartialEq)]
@@ -71,6 +72,7 @@ enum ServingField {
     MinAccuracy(f64),
     ApprovalTimeout(u64),
     BusyPercent(u32),
+    Access(DeploymentAccess),
     StagingIdleTimeout(u64),
     /// An ML framework and the container image that serves its models. With `None`, replicas run without a container.
     Image(String, Option<String>),
@@ -81,7 +83,7 @@ pub fn serving_setting(text: &str) -> Result<ServingSetting, Failure> {
     let unknown = || {
         Failure::usage(format!("invalid serving setting `{text}`")).allowed(
             "replicas=N, max-replicas=N, gpus=N, cpu=N, memory=SIZE, min-accuracy=0.75, approval-timeout=24h, \
-             busy=70%, staging-idle-timeout=15m, image.FRAMEWORK=IMAGE, image.default=IMAGE",
+             access=tenant, busy=70%, staging-idle-timeout=15m, image.FRAMEWORK=IMAGE, image.default=IMAGE",
         )
     };
     let (key, value) = text.split_once('=').ok_or_else(unknown)?;
@@ -107,6 +109,7 @@ pub fn serving_setting(text: &str) -> Result<ServingSetting, Failure> {
         "approval-timeout" | "approval-within" => {
             ServingField::ApprovalTimeout(duration_ms(value)?)
         }
+        "access" => ServingField::Access(access(value)?),
         "busy" => {
             let percent = value.trim().trim_end_matches('%').trim_end();
             ServingField::BusyPercent(percent.parse().map_err(|_| unknown())?)
@@ -124,6 +127,7 @@ impl ServingSetting {
         match self.0 {
             ServingField::Replicas(count) => policy.replicas = count,
             ServingField::MaxReplicas(count) => policy.most_replicas = count,
+            ServingField::Access(access) => policy.access = Some(access),
             ServingField::Gpus(count) => policy.gpus = count,
             ServingField::Cpu(milli) => policy.cpu_milli = milli,
             ServingField::Memory(mib) => policy.memory_mib = mib,
@@ -138,6 +142,21 @@ impl ServingSetting {
                 policy.images.remove(&framework);
             }
         }
+    }
+}
+
+/// Parses `tenant`, `all` or a list of tenants.
+pub fn access(text: &str) -> Result<DeploymentAccess, Failure> {
+    DeploymentAccess::parse(text).map_err(|_| {
+        Failure::usage(format!("invalid access `{text}`")).allowed(DeploymentAccess::SYNTAX)
+    })
+}
+
+/// Parses a duration, where 0 means never.
+pub fn unhealthy_timeout_ms(text: &str) -> Result<u64, Failure> {
+    match text.trim() {
+        "0" | "0s" | "off" | "never" => Ok(0),
+        duration => duration_ms(duration),
     }
 }
 
@@ -194,6 +213,7 @@ mod tests {
             busy_percent: 70,
             staging_sleeps_after_ms: 900_000,
             images: BTreeMap::new(),
+            access: None,
         };
         for (text, images) in [
             (

@@ -210,6 +210,11 @@ fn serving_policy(policy: &PolicyView) -> String {
         })
         .collect();
     let span = |ms: u64| duration_ms(ms);
+    let access = serving
+        .access
+        .as_ref()
+        .map(|access| format!("\ndefault access: {access}"))
+        .unwrap_or_default();
     let busy = match serving.busy_percent {
         0 => "autoscaling is off".to_owned(),
         percent => format!("autoscaling targets {percent} % utilization"),
@@ -223,7 +228,7 @@ fn serving_policy(policy: &PolicyView) -> String {
     };
     format!(
         "{} replicas, at most {}; each with {} GPU if the model's framework uses one, {} CPU and \
-         {}\n{busy}{sleep}\naccuracy of at least {} for production; approval requests expire after {}{images}",
+         {}\n{busy}{sleep}\naccuracy of at least {} for production; approval requests expire after {}{access}{images}",
         serving.replicas,
         serving.most_replicas,
         serving.gpus,

@@ -8,7 +8,8 @@ use platform_proto::http::{
     ApprovalList, ApprovalView, DeploymentList, DeploymentView, MetricLatest, ModelView,
     ReleaseView, TrafficHistory,
 };
-use platform_spec::duration;
+use platform_spec::services::Health;
+use platform_spec::{duration, format_bytes};
 use std::collections::BTreeMap;
 
 const TITLE_WIDTH: usize = 24;
@@ -44,7 +45,7 @@ pub fn deployments(list: &DeploymentList, paint: Paint) -> String {
                 plain(&deployment.model),
                 deployment.production.map(version).unwrap_or_default(),
                 served
-                    .map(|release| release.state.clone())
+                    .map(|release| state(deployment, release))
                     .unwrap_or_default(),
                 served.map(replicas).unwrap_or_default(),
                 plain(&deployment.tenant),
@@ -60,7 +61,38 @@ pub fn deployments(list: &DeploymentList, paint: Paint) -> String {
         ("tenant", 5),
         ("url", 4),
     ];
-    ranked_table(&heading, rows, paint)
+    let mut text = ranked_table(&heading, rows, paint);
+
+    for deployment in &list.deployments {
+        if let Some(outage) = outage(deployment) {
+            text.push_str(&format!("{} is {outage}\n", plain(&deployment.model)));
+        }
+    }
+    text
+}
+
+/// Returns a release's state, or production's health if it lacks replicas.
+fn state(deployment: &DeploymentView, release: &ReleaseView) -> String {
+    match deployment.health {
+        Some(health)
+            if health != Health::Healthy && deployment.production == Some(release.version) =>
+        {
+            health.as_str().to_owned()
+        }
+        _ => release.state.clone(),
+    }
+}
+
+/// Returns `degraded` or `down` with its cause, or `None` for a healthy deployment.
+fn outage(deployment: &DeploymentView) -> Option<String> {
+    let health = deployment
+        .health
+        .filter(|health| *health != Health::Healthy)?;
+    let cause = deployment
+        .health_cause
+        .as_deref()
+        .unwrap_or("cause unknown");
+    Some(format!("{}: {}", health.as_str(), plain(cause)))
 }
 
 /// Renders `platform deployments traffic`.
@@ -89,7 +121,7 @@ fn replicas(release: &ReleaseView) -> String {
 
 /// Renders `platform deployments show`.
 pub fn deployment(deployment: &DeploymentView, now_us: u64, paint: Paint) -> String {
-    let mut text = pairs(&[
+    let mut summary = vec![
         ("model", plain(&deployment.model)),
         ("tenant", plain(&deployment.tenant)),
         (
@@ -102,14 +134,28 @@ pub fn deployment(deployment: &DeploymentView, now_us: u64, paint: Paint) -> Str
             "url",
             deployment.url.as_deref().map(plain).unwrap_or_default(),
         ),
-    ]);
+    ];
+    summary.extend(
+        deployment
+            .access
+            .as_ref()
+            .map(|access| ("access", access.to_string())),
+    );
+    summary.extend(outage(deployment).map(|outage| ("health", outage)));
+    summary.extend(
+        deployment
+            .unhealthy_since_us
+            .map(|since_us| ("since", ago(since_us, now_us))),
+    );
+    let mut text = pairs(&summary);
+
     let rows = deployment
         .releases
         .iter()
         .map(|release| {
             vec![
                 format!("v{}", release.version),
-                release.state.clone(),
+                state(deployment, release),
                 replicas(release),
                 format!("{} %", release.weight_percent),
                 replica_resources(release),
@@ -179,6 +225,21 @@ fn settings(release: &ReleaseView) -> Vec<(&'static str, String)> {
         release
             .timeout_ms
             .map(|ms| ("request timeout", duration(ms.saturating_mul(1000)))),
+    );
+    rows.extend(release.unhealthy_timeout_ms.map(|ms| match ms {
+        0 => ("unhealthy timeout", "off".to_owned()),
+        ms => ("unhealthy timeout", duration(ms.saturating_mul(1000))),
+    }));
+    rows.extend(
+        release
+            .max_body_bytes
+            .map(|bytes| ("maximum body", format_bytes(bytes))),
+    );
+    rows.extend(
+        release
+            .access
+            .as_ref()
+            .map(|access| ("access", access.to_string())),
     );
     rows.push(("CORS origins", release.cors_origins.join(", ")));
     rows.retain(|(_, value)| !value.is_empty());
@@ -374,16 +435,23 @@ pub fn stages(
         let skips_canary = weights.is_empty();
         let mut all = weights;
         all.extend(serving.map(|_| "100 %".to_owned()));
+        // A rolling update has its own step of 100 %.
+        all.dedup();
         add(
             "Promoting to production",
             staged,
             serving,
             None,
             match all.len() {
-                0 => String::new(),
+                0 => activity("staged"),
                 _ if skips_canary => "all requests at once".to_owned(),
                 _ => format!(
-                    "canary {}{}",
+                    "{} {}{}",
+                    if all[0] == "100 %" {
+                        "without a canary to"
+                    } else {
+                        "canary"
+                    },
                     all.join(" → "),
                     match activity("promoting") {
                         activity if activity.is_empty() => activity,
@@ -577,6 +645,9 @@ pub fn approval(approval: &ApprovalView, release: Option<&ReleaseView>, now_us: 
         ("expires in", expires_in(approval, now_us)),
     ];
     rows.extend(release.into_iter().flat_map(settings));
+    if let Some(release) = release.filter(|release| !release.dropped.is_empty()) {
+        rows.push(("drops", plain(&release.dropped.join(", "))));
+    }
     if let Some(service) = release.and_then(|release| release.service.as_ref()) {
         let run = &service.run;
         let variables = run
@@ -611,4 +682,45 @@ pub fn approval(approval: &ApprovalView, release: Option<&ReleaseView>, now_us: 
         ]);
     }
     pairs(&rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn after_rolling_update() -> ReleaseView {
+        let canary =
+            |percent: u32| json!({"state": "promoting", "at_us": 2, "canary_percent": percent});
+        serde_json::from_value(json!({
+            "version": 2, "framework": "service", "state": "serving", "goal": "production", "settled": true,
+            "weight_percent": 100, "paused": false, "shadow_percent": 0, "replicas": 2, "ready": 0, "runs": [],
+            "user": "ana", "requested_us": 1, "metric": {"needed": ""}, "tags": {},
+            "steps": [{"state": "staged", "at_us": 1}, canary(10), canary(50), canary(100), {"state": "serving", "at_us": 3}],
+        }))
+        .unwrap()
+    }
+
+    #[test]
+    fn final_step_of_a_rolling_update_is_shown_once() {
+        let stages = stages(&after_rolling_update(), &BTreeMap::new(), 4);
+        assert_eq!(stages[0].message, "canary 10 % → 50 % → 100 %");
+    }
+
+    #[test]
+    fn unhealthy_production_shows_its_health_and_cause() {
+        let release = after_rolling_update();
+        let mut view = DeploymentView {
+            production: Some(2),
+            health: Some(Health::Healthy),
+            ..DeploymentView::default()
+        };
+        assert_eq!(state(&view, &release), "serving");
+        assert_eq!(outage(&view), None);
+
+        view.health = Some(Health::Down);
+        view.health_cause = Some("run-7 is starting".to_owned());
+        assert_eq!(state(&view, &release), "down");
+        assert_eq!(outage(&view).unwrap(), "down: run-7 is starting");
+    }
 }

@@ -5,7 +5,7 @@
 
 use super::request::{DeployRequest, Goal, ReleaseSpec, Threshold};
 use super::scores::{ACCURACY, is_accuracy};
-use super::service::check_gateway_settings;
+use super::service::{check_gateway_settings, check_max_body, check_unhealthy_timeout};
 use crate::context::AdmissionContext;
 use crate::error::Rejection;
 use crate::hardware::NodeDescription;
@@ -106,6 +106,8 @@ pub fn resolve<'a>(
 fn validate_request(request: &DeployRequest) -> Result<(), Rejection> {
     let overrides = &request.overrides;
     check_gateway_settings(request.timeout_ms, &request.cors_origins)?;
+    check_max_body(request.max_body_bytes, request.service.is_some())?;
+    check_unhealthy_timeout(request.unhealthy_timeout_ms)?;
     if let Some(service) = &request.service {
         service.check(&request.model)?;
         if overrides.threshold.is_some() {

@@ -2,7 +2,9 @@
 
 use super::service::ServiceSpec;
 use platform_spec::services::LlmRouting;
-use platform_spec::{ModelName, Override, PoolName, Serving, ServingRole, WorkloadSpec};
+use platform_spec::{
+    DeploymentAccess, ModelName, Override, PoolName, Serving, ServingRole, WorkloadSpec,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -13,6 +15,10 @@ pub const MODEL_FOLDER: &str = "platform-model";
 /// File in the working folder that lists the packages needed by the model and the model server.
 pub const REQUIREMENTS_FILE: &str = "platform-requirements.txt";
 const VALIDATION_TIMEOUT_MS: u64 = 30 * 60 * 1000;
+const DEFAULT_UNHEALTHY_TIMEOUT_MS: u64 = 30 * 1000;
+const DEFAULT_REQUEST_TIMEOUT_MS: u64 = 60 * 1000;
+/// An engine sends nothing of an unstreamed response until it has generated all of it.
+const DEFAULT_ENGINE_REQUEST_TIMEOUT_MS: u64 = 10 * 60 * 1000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -50,12 +56,21 @@ pub struct DeployRequest {
     /// Set for a service, which has no model files, score or validation run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<Box<ServiceSpec>>,
-    /// How long gateways wait for data from a replica, in milliseconds. Absent: one minute.
+    /// How long gateways wait for data from a replica, in milliseconds. Absent: one minute, or ten for an LLM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
     /// Origins whose pages may call the deployment from a browser, or `*` for all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cors_origins: Vec<String>,
+    /// Time after which an unhealthy replica is replaced, in milliseconds. 0: never. Absent: 30 seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unhealthy_timeout_ms: Option<u64>,
+    /// Maximum size of a request body. Absent: 64 MiB, or 16 for the model server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_body_bytes: Option<u64>,
+    /// Who may call. Absent: the deployment keeps its access, or gets the policy's default if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access: Option<DeploymentAccess>,
 }
 
 /// A metric of the run that trained a model.
@@ -135,6 +150,27 @@ impl ReleaseSpec {
         self.service()?.routing.llm.as_ref()
     }
 
+    /// Returns how long a replica may be unhealthy before it is replaced, or `None` if it never is.
+    pub fn unhealthy_timeout_ms(&self) -> Option<u64> {
+        let timeout_ms = self
+            .request
+            .unhealthy_timeout_ms
+            .unwrap_or(DEFAULT_UNHEALTHY_TIMEOUT_MS);
+        (timeout_ms > 0).then_some(timeout_ms)
+    }
+
+    /// Returns how long gateways wait for data from a replica.
+    pub fn request_timeout_ms(&self) -> u64 {
+        self.custom_timeout_ms()
+            .unwrap_or(DEFAULT_REQUEST_TIMEOUT_MS)
+    }
+
+    /// Returns the request timeout, or `None` if the gateways' default applies.
+    pub fn custom_timeout_ms(&self) -> Option<u64> {
+        let engine_ms = self.llm().map(|_| DEFAULT_ENGINE_REQUEST_TIMEOUT_MS);
+        self.request.timeout_ms.or(engine_ms)
+    }
+
     /// Whether this is a service that reads a version of a registered model.
     pub fn reads_model(&self, model: &str, version: u64) -> bool {
         self.service()
@@ -194,8 +230,14 @@ impl ReleaseSpec {
             ("MODEL_VERSION", request.version.to_string()),
             ("FRAMEWORK", request.framework.clone()),
         ];
+
+        let mut command = SERVER_COMMAND.map(str::to_owned).to_vec();
+        if let Some(bytes) = request.max_body_bytes {
+            command.push(format!("--largest-body-mib={}", bytes.div_ceil(1 << 20)));
+        }
+
         WorkloadSpec {
-            command: SERVER_COMMAND.map(str::to_owned).to_vec(),
+            command,
             requirements_path: Some(REQUIREMENTS_FILE.to_owned()),
             environment: environment
                 .map(|(name, value)| (name.to_owned(), value))

@@ -3,7 +3,7 @@
 use crate::error::{Rejection, ensure};
 use platform_spec::datasets::Source;
 use platform_spec::services::ServiceRouting;
-use platform_spec::{LaunchOptions, ModelName, WorkloadSpec, duration};
+use platform_spec::{LaunchOptions, ModelName, WorkloadSpec, duration, format_bytes};
 use serde::{Deserialize, Serialize};
 
 /// Paths that gateways answer themselves.
@@ -15,6 +15,12 @@ const DEFAULT_ENGINE_START_TIMEOUT_MS: u64 = 30 * MINUTE_MS;
 const MAX_START_TIMEOUT_MS: u64 = 24 * 60 * MINUTE_MS;
 /// Also the longest time for which a stopping replica holds its GPUs.
 const MAX_REQUEST_TIMEOUT_MS: u64 = 60 * MINUTE_MS;
+const MAX_UNHEALTHY_TIMEOUT_MS: u64 = 24 * 60 * MINUTE_MS;
+const MIN_BODY_BYTES: u64 = 1 << 10;
+/// Gateways hold a body in memory, so that they can retry the request.
+const MAX_SERVICE_BODY_BYTES: u64 = 1 << 30;
+/// The model server holds no more than this for all its requests together.
+const MAX_MODEL_BODY_BYTES: u64 = 256 << 20;
 const MAX_CORS_ORIGINS: usize = 50;
 const MAX_URL_BYTES: usize = 512;
 
@@ -155,6 +161,34 @@ pub(super) fn check_gateway_settings(
         )),
         None => Ok(()),
     }
+}
+
+pub(super) fn check_unhealthy_timeout(given_ms: Option<u64>) -> Result<(), Rejection> {
+    check_timeout(
+        "timeout for unhealthy replicas",
+        given_ms.filter(|ms| *ms > 0),
+        MAX_UNHEALTHY_TIMEOUT_MS,
+    )
+    .map_err(|rejection| rejection.hint("to never replace them, use --unhealthy-timeout 0"))
+}
+
+pub(super) fn check_max_body(given_bytes: Option<u64>, is_service: bool) -> Result<(), Rejection> {
+    let Some(bytes) = given_bytes else {
+        return Ok(());
+    };
+
+    let max_bytes = if is_service {
+        MAX_SERVICE_BODY_BYTES
+    } else {
+        MAX_MODEL_BODY_BYTES
+    };
+    ensure((MIN_BODY_BYTES..=max_bytes).contains(&bytes), || {
+        Rejection::invalid(format!(
+            "a maximum body size of {} is out of range",
+            format_bytes(bytes)
+        ))
+        .allowed(format!("1K to {}M", max_bytes >> 20))
+    })
 }
 
 fn check_timeout(name: &str, given_ms: Option<u64>, max_ms: u64) -> Result<(), Rejection> {

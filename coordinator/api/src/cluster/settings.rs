@@ -16,6 +16,8 @@ use platform_proto::http::{
     QuotaView, RefusedUnderPolicy, TenantChange, TenantList, TenantRequest, TenantView,
 };
 use platform_spec::{Exception, Policy, Role, TenantName, check_loader};
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 /// Maximum runs that a policy test checks. The test blocks state changes; this limit keeps that to a few milliseconds.
 const MAX_POLICY_TEST_RUNS: usize = 10_000;
@@ -234,12 +236,26 @@ pub async fn set_quota(
     })))
 }
 
+/// Optional parts of the policy.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub struct PolicyQuery {
+    /// Whether to include `serving.access`, which older clients reject.
+    #[serde(default)]
+    access: bool,
+}
+
 /// GET /v1/policy. Returns the platform-wide rules, such as required tags, prices and GPU memory caps.
-pub async fn policy(State(app): State<App>) -> Json<PolicyView> {
-    Json(app.driver.read(|state| PolicyView {
+pub async fn policy(State(app): State<App>, Query(query): Query<PolicyQuery>) -> Json<PolicyView> {
+    let mut view = app.driver.read(|state| PolicyView {
         sign_on: sso::policy(state),
         ..state.policy().into()
-    }))
+    });
+    if !query.access
+        && let Some(serving) = &mut view.serving
+    {
+        serving.access = None;
+    }
+    Json(view)
 }
 
 /// PUT /v1/policy. Replaces the platform-wide rules, such as required tags, prices and GPU memory caps.
@@ -259,6 +275,10 @@ pub async fn set_policy(
         )
         .hint("use PUT /v1/policy/sso, or: platform sso set"));
     }
+    let access = request
+        .serving
+        .as_ref()
+        .is_some_and(|serving| serving.access.is_some());
     let new_policy = app
         .driver
         .read(|state| Policy::from_wire(request, state.policy(), time_zone::look_up))?;
@@ -266,7 +286,7 @@ pub async fn set_policy(
         policy: Box::new(new_policy),
     });
     app.propose(&identity, key.validate()?, command).await?;
-    Ok(policy(State(app)).await)
+    Ok(policy(State(app), Query(PolicyQuery { access })).await)
 }
 
 /// POST /v1/policy/test. Reports which past submissions a proposed policy would reject, without applying it.

@@ -1,13 +1,14 @@
 //! Converts deployments between their HTTP and stored forms.
 
+use super::progress::{detail, is_asleep, restarting};
 use super::rollback;
 use crate::server::{ApiError, Identity};
-use coordinator_admission::releases::{Goal, ReleaseSpec, ServingOverrides, Threshold};
-use coordinator_core::deployments::{Approval, Deployment, Release, ReleasePhase};
-use coordinator_core::runs::RunPhase;
+use coordinator_admission::releases::{
+    Goal, ReleaseSpec, ServingOverrides, Threshold, dropped_settings,
+};
+use coordinator_core::deployments::{Approval, Availability, Deployment, Release, ReleasePhase};
 use coordinator_core::state::State;
 use coordinator_scheduler::explain;
-use coordinator_scheduler::monitors::canary::{MAX_DURATION_S, MIN_REQUESTS, NO_TRAFFIC_TIMEOUT_S};
 use platform_proto::http::{
     ApprovalView, DeploymentOverrides, DeploymentView, MetricGateView, ModelRoute, ReleaseStepView,
     ReleaseView, ReplicaRoute, RouteTable, ServiceRequest, UsualStepView, VersionRoute,
@@ -94,6 +95,12 @@ pub fn deployment_view(
             url: url(suffix).filter(|_| ready > 0 || is_asleep(release)),
             weight_percent: deployment.weight_percent(*version),
             ready,
+            detail: detail(state, deployment, release),
+            dropped: if release.phase.is_ended() {
+                Vec::new()
+            } else {
+                dropped(deployment, &release.spec)
+            },
             ..view
         }
     });
@@ -108,7 +115,19 @@ pub fn deployment_view(
             .and_then(|release| url(release.spec.service().map_or("", |_| "/").to_owned())),
         releases: releases.collect(),
         rollback: rollback::plan(deployment),
+        health: state.availability(deployment).map(Availability::health),
+        health_cause: explain::outage_cause(state, deployment),
+        unhealthy_since_us: deployment.outage.map(|outage| outage.since_us),
+        access: deployment.access.clone(),
     }
+}
+
+/// Returns the settings of the production version that `spec` lacks.
+pub fn dropped(deployment: &Deployment, spec: &ReleaseSpec) -> Vec<String> {
+    deployment
+        .production_release()
+        .map(|old| dropped_settings(&old.spec.request, &spec.request))
+        .unwrap_or_default()
 }
 
 pub fn planned_view(spec: &ReleaseSpec, user: &str) -> ReleaseView {
@@ -161,6 +180,11 @@ pub fn planned_view(spec: &ReleaseSpec, user: &str) -> ReleaseView {
         last_run: None,
         timeout_ms: request.timeout_ms,
         cors_origins: request.cors_origins.clone(),
+        unhealthy_timeout_ms: request.unhealthy_timeout_ms,
+        max_body_bytes: request.max_body_bytes,
+        access: request.access.clone(),
+        restarting: None,
+        dropped: Vec::new(),
     }
 }
 
@@ -168,7 +192,8 @@ fn release_view(state: &State, model: &ModelName, version: u64, release: &Releas
     ReleaseView {
         drifted: release.drifted.iter().cloned().collect(),
         state: release.phase.as_str().to_owned(),
-        detail: detail(state, release),
+        access: release.access.clone(),
+        restarting: restarting(release),
         goal: goal(release.goal).to_owned(),
         settled: is_settled(release),
         shadow_percent: release.shadow_percent,
@@ -219,51 +244,6 @@ fn is_settled(release: &Release) -> bool {
         | ReleasePhase::Retired
         | ReleasePhase::Failed => true,
         ReleasePhase::Validating | ReleasePhase::Starting | ReleasePhase::Retiring => false,
-    }
-}
-
-/// Describes a release's progress, using the status of its first run that is not ready.
-fn detail(state: &State, release: &Release) -> Option<String> {
-    if release.failure.is_some() {
-        return release.failure.clone();
-    }
-    if is_asleep(release) {
-        return Some("scaled to zero while idle; the next request starts a replica".to_owned());
-    }
-    let runs = match release.phase {
-        ReleasePhase::Validating => release.validation.into_iter().collect(),
-        phase if phase.needs_replicas() => release.runs.clone(),
-        _ => return None,
-    };
-    let Some(waiting) = runs.iter().find(|run| !state.is_replica_ready(**run)) else {
-        return (release.phase == ReleasePhase::Promoting && !release.is_paused).then(|| {
-            let condition = match release.spec.service() {
-                Some(_) => "without new requests unless this version looks worse",
-                None => "if there are no requests at all",
-            };
-            format!(
-                "waiting for {MIN_REQUESTS} requests to compare with production; the rollout continues after \
-                 {NO_TRAFFIC_TIMEOUT_S} s {condition}, or after {} min at the latest",
-                MAX_DURATION_S / 60
-            )
-        });
-    };
-    let run = state.runs().get(waiting)?;
-    match run.phase {
-        RunPhase::Queued => Some(format!(
-            "{waiting} waits: {}",
-            explain::explain(state, run).summary
-        )),
-        RunPhase::Active if run.awaits_host() => {
-            let wait = explain::waiting_for_host(state, run)?;
-            Some(format!("{waiting} is {}; {}", wait.summary, wait.hint?))
-        }
-        RunPhase::Active => run
-            .last_attempt()?
-            .members
-            .iter()
-            .find_map(|member| member.detail.clone()),
-        RunPhase::Held | RunPhase::Ended { .. } => None,
     }
 }
 
@@ -338,11 +318,6 @@ fn typical_durations(state: &State, framework: &str) -> Vec<UsualStepView> {
     usual
 }
 
-/// Whether the release is scaled to zero for lack of traffic.
-fn is_asleep(release: &Release) -> bool {
-    release.can_scale_to_zero() && release.replicas == 0
-}
-
 pub fn route_table(state: &State) -> RouteTable {
     let models = state.deployments().values().filter_map(|deployment| {
         let versions: Vec<VersionRoute> = deployment
@@ -371,7 +346,11 @@ pub fn route_table(state: &State) -> RouteTable {
                         .spec
                         .service()
                         .map(|service| service.routing.clone()),
-                    timeout_ms: release.spec.request.timeout_ms,
+                    timeout_ms: release.spec.custom_timeout_ms(),
+                    max_body_bytes: release.spec.request.max_body_bytes,
+                    allowed_tenants: state
+                        .allowed_tenants(deployment, release)
+                        .map(|tenants| tenants.iter().map(ToString::to_string).collect()),
                     cors_origins: release.spec.request.cors_origins.clone(),
                     replicas,
                 })

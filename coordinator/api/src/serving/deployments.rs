@@ -2,10 +2,11 @@
 //! the model, not from the client.
 
 use super::convert::{
-    approval_view, deployment_view, goal_from_http, overrides_from_http, planned_view,
+    approval_view, deployment_view, dropped, goal_from_http, overrides_from_http, planned_view,
 };
-use super::rollback;
+use super::progress::ADVICE_DELAY;
 use super::services::{self, ResolvedRelease};
+use super::{access, rollback};
 use crate::datasets::resolution;
 use crate::server::streaming::JsonLines;
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity, Ownership};
@@ -29,8 +30,8 @@ use platform_proto::http::{
 };
 use platform_spec::tracking::ModelVersion;
 use platform_spec::{
-    INTEGRITY_LEVEL, MEASURED_MEMORY_LEVEL, ModelName, PIPELINE_TAG, PoolName, Role, STEP_TAG,
-    TenantName,
+    DeploymentAccess, INTEGRITY_LEVEL, MEASURED_MEMORY_LEVEL, ModelName, PIPELINE_TAG,
+    PRODUCTION_LEVEL, PoolName, Role, STEP_TAG, TenantName,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -47,7 +48,9 @@ const HOUR_US: u64 = 3_600 * 1_000_000;
 /// Maximum rows in a traffic report: one day of per-minute rows for one version.
 const MAX_TRAFFIC_ROWS: u32 = 1_440;
 /// Actions accepted by [`change`].
-pub const CHANGES: [&str; 6] = ["scale", "shadow", "pause", "resume", "rollback", "stop"];
+pub const CHANGES: [&str; 8] = [
+    "scale", "shadow", "pause", "resume", "rollback", "stop", "restart", "access",
+];
 const MAX_BUFFERED_LINES: usize = 16;
 
 pub fn visible_deployment<'a>(
@@ -204,6 +207,8 @@ pub async fn watch(
                     changed = applied.changed() => {
                         changed.map_err(|_| ApiError::unavailable("the coordinator is stopping"))?;
                     }
+                    // A release that keeps waiting gets advice without a new log entry.
+                    () = tokio::time::sleep(ADVICE_DELAY) => {}
                     () = lines.closed() => return Ok(()),
                 }
             }
@@ -244,62 +249,99 @@ pub async fn deploy(
             (resolved, Some(files))
         }
     };
-    let ResolvedRelease {
-        request: deploy_request,
-        tenant,
-        warnings,
-    } = resolved;
-    let version = deploy_request.version;
-    app.driver.read(|state| {
-        let known = state.deployments().get(&model);
-        let known =
-            known.filter(|known| known.tenant == tenant && deploy_request.goal == Goal::Production);
-        known.map_or(Ok(()), |known| {
-            require_release_owner(
-                state,
-                &identity,
-                known,
-                replaced_versions(known, deploy_request.version),
-            )
-        })
-    })?;
+
+    app.driver
+        .read(|state| authorize_release(state, &identity, &resolved))?;
     if dry_run {
-        let serving = view(&app, &identity, model.as_str()).ok();
-        return app.driver.read(|state| {
-            let admitted = state.admit_release(&deploy_request, &tenant, identity.role)?;
-            let mut release = planned_view(&admitted.spec, identity.user.as_str());
-            if let Some(service) = &mut release.service {
-                service.run = (&state
-                    .admit(&tenant, Some(identity.role), admitted.spec.replica())?
-                    .spec)
-                    .into();
-            }
-            let mut notes = [warnings, admitted.warnings].concat();
-            let needs = admitted.needs_approval.iter();
-            notes.extend(needs.map(|reason| format!("requires approval: {reason}")));
-            release.detail = (!notes.is_empty()).then(|| notes.join("; "));
-            Ok(Json(DeploymentView {
-                model: model.to_string(),
-                tenant: tenant.to_string(),
-                production: serving.as_ref().and_then(|serving| serving.production),
-                url: serving.and_then(|serving| serving.url),
-                releases: vec![release],
-                rollback: None,
-            }))
-        });
+        let current = view(&app, &identity, model.as_str()).unwrap_or_default();
+        return app
+            .driver
+            .read(|state| plan(state, &identity, resolved, current))
+            .map(Json);
     }
+
+    let version = resolved.request.version;
     if let Some(files) = files {
         files.store(&app).await?;
     }
     let command = Command::Deploy(commands::Deploy {
-        request: Box::new(deploy_request),
-        tenant,
+        request: Box::new(resolved.request),
+        tenant: resolved.tenant,
         user: identity.user.clone(),
         role: identity.role,
+        token: app
+            .supports(PRODUCTION_LEVEL)
+            .then(|| identity.token.clone()),
     });
     app.propose(&identity, key.validate()?, command).await?;
     tracing::info!(%model, version, user = %identity.user, "deployed");
     view(&app, &identity, model.as_str()).map(Json)
+}
+
+/// Requires the caller to own the versions that a release replaces, or whose access it overrides.
+fn authorize_release(
+    state: &Replicated,
+    identity: &Identity,
+    resolved: &ResolvedRelease,
+) -> Result<(), ApiError> {
+    let request = &resolved.request;
+    let known = state.deployments().get(&request.model);
+    let Some(known) = known.filter(|known| known.tenant == resolved.tenant) else {
+        return Ok(());
+    };
+
+    let mut versions = Vec::new();
+    if request.goal == Goal::Production {
+        versions.extend(replaced_versions(known, request.version));
+    }
+    let affects_others = known.is_restricted() || known.adopts_access_of(request.goal);
+    if affects_others && access::describe_change(known, request).is_some() {
+        versions.extend(access::governing_versions(known));
+    }
+    require_release_owner(state, identity, known, versions)
+}
+
+/// Builds the response to a dry run. `current` is the deployment as it is now.
+fn plan(
+    state: &Replicated,
+    identity: &Identity,
+    resolved: ResolvedRelease,
+    current: DeploymentView,
+) -> Result<DeploymentView, ApiError> {
+    let ResolvedRelease {
+        request,
+        tenant,
+        warnings,
+    } = resolved;
+    let admitted = state.admit_release(&request, &tenant, identity.role)?;
+    let mut release = planned_view(&admitted.spec, identity.user.as_str());
+    if let Some(service) = &mut release.service {
+        let replica = state.admit(&tenant, Some(identity.role), admitted.spec.replica())?;
+        service.run = (&replica.spec).into();
+    }
+
+    let mut notes = [warnings, admitted.warnings].concat();
+    if let Some(known) = state.deployments().get(&request.model) {
+        release.dropped = dropped(known, &admitted.spec);
+        if let Some(production) = known.production.filter(|_| !release.dropped.is_empty()) {
+            notes.push(format!(
+                "drops settings that v{production} has in production: {}",
+                release.dropped.join(", ")
+            ));
+        }
+        notes.extend(access::describe_change(known, &admitted.spec.request));
+    }
+    let needs = admitted.needs_approval.iter();
+    notes.extend(needs.map(|reason| format!("requires approval: {reason}")));
+    release.detail = (!notes.is_empty()).then(|| notes.join("; "));
+
+    Ok(DeploymentView {
+        model: request.model.to_string(),
+        tenant: tenant.to_string(),
+        releases: vec![release],
+        rollback: None,
+        ..current
+    })
 }
 
 async fn model_release(
@@ -307,6 +349,13 @@ async fn model_release(
     identity: &Identity,
     request: DeploymentRequest,
 ) -> Result<(ResolvedRelease, ReplicaFiles), ApiError> {
+    if app
+        .driver
+        .read(|state| access::is_hidden(state, identity, &request.model))
+    {
+        return Err(unregistered(&request.model));
+    }
+
     let (registered, version) = find_model_version(app, &request.model, request.version)
         .await
         .map_err(|error| services::explain_unknown_model(app, identity, &request.model, error))?;
@@ -335,6 +384,13 @@ async fn model_release(
     ))
 }
 
+fn unregistered(name: &str) -> ApiError {
+    ApiError::not_found(format!("model {name:?} is not registered")).hint(
+        "register it in your training script: run.register_model(model, NAME); list models with: \
+             platform models list",
+    )
+}
+
 /// Looks up a registered model and one of its versions, by default the latest.
 pub async fn find_model_version(
     app: &App,
@@ -342,11 +398,7 @@ pub async fn find_model_version(
     version: Option<u64>,
 ) -> Result<(RegisteredModel, ModelVersion), ApiError> {
     let Some(registered) = app.tracking.model(name).await? else {
-        let unknown = ApiError::not_found(format!("model {name:?} is not registered")).hint(
-            "register it in your training script: run.register_model(model, NAME); list models with: \
-             platform models list",
-        );
-        return Err(app.with_gap_hint(unknown).await);
+        return Err(app.with_gap_hint(unregistered(name)).await);
     };
     let found = match version {
         None => registered.versions.last(),
@@ -388,6 +440,12 @@ pub fn owning_tenant(
         let tenant = TenantName::new(&registered.tenant)?;
         if identity.may_see(&tenant) {
             return Ok(tenant);
+        }
+        if app
+            .driver
+            .read(|state| access::is_hidden(state, identity, &registered.name))
+        {
+            return Err(unregistered(&registered.name));
         }
         format!("tenant {tenant}")
     };
@@ -466,6 +524,9 @@ async fn build_deploy_request(
         service: None,
         timeout_ms: request.timeout_ms,
         cors_origins: request.cors_origins,
+        unhealthy_timeout_ms: request.unhealthy_timeout_ms,
+        max_body_bytes: request.max_body_bytes,
+        access: request.access,
     })
 }
 
@@ -532,7 +593,7 @@ fn package_name(line: &str) -> String {
         .to_lowercase()
 }
 
-/// POST /v1/deployments/{model}/{change}. Scales, pauses, resumes, rolls back, stops or mirrors traffic to a release.
+/// POST /v1/deployments/{model}/{change}. Applies one of [`CHANGES`] to a deployment.
 pub async fn change(
     Call { app, identity }: Call,
     Path((name, action)): Path<(String, String)>,
@@ -605,6 +666,14 @@ pub async fn change(
             reason: request.reason,
             model,
         }),
+        "restart" => Command::Restart(commands::Restart {
+            version: require_version()?,
+            reason: request.reason,
+            model,
+        }),
+        "access" => app
+            .driver
+            .read(|state| access_command(state, model, request.clone()))?,
         other => {
             return Err(
                 ApiError::not_found(format!("unknown deployment action {other:?}"))
@@ -619,11 +688,13 @@ pub async fn change(
         let changed: Vec<u64> = match &command {
             Command::Scale(commands::Scale { version, .. })
             | Command::Shadow(commands::Shadow { version, .. })
+            | Command::Restart(commands::Restart { version, .. })
             | Command::Pause(commands::Pause { version, .. })
             | Command::StopServing(commands::StopServing {
                 version: Some(version),
                 ..
             }) => vec![*version],
+            Command::SetAccess(_) => access::governing_versions(deployment),
             Command::RollBack(_) => {
                 Vec::from_iter(rollback::plan(deployment).and_then(|plan| plan.from.or(plan.to)))
             }
@@ -635,6 +706,29 @@ pub async fn change(
         app.propose(&identity, key.validate()?, command).await?;
     }
     view(&app, &identity, &name).map(Json)
+}
+
+fn access_command(
+    state: &Replicated,
+    model: ModelName,
+    request: DeploymentChange,
+) -> Result<Command, ApiError> {
+    if request.version.is_some() {
+        return Err(
+            ApiError::invalid("access applies to all versions of a deployment")
+                .hint("leave out the version"),
+        );
+    }
+    let access = request.access.ok_or_else(|| {
+        ApiError::invalid("the access is required").allowed(DeploymentAccess::SYNTAX)
+    })?;
+    state.check_access(Some(&access))?;
+
+    Ok(Command::SetAccess(commands::SetAccess {
+        model,
+        access,
+        reason: request.reason,
+    }))
 }
 
 /// GET /v1/approvals. Lists requests to approve a release: open requests first, then the newest.

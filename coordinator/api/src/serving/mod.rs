@@ -1,9 +1,11 @@
 //! Deployments of models, and the operations that gateways call.
 
+pub(crate) mod access;
 pub mod convert;
 pub mod deployments;
 pub mod gateways;
 pub mod llm;
+mod progress;
 mod rollback;
 pub(crate) mod routes;
 mod services;

@@ -28,12 +28,12 @@ pub(crate) fn authenticated_routes() -> Routes {
         show_token_usage = GET "/v1/deployments/{model}/tokens", Tenant(Viewer) => token_usage::show;
         /// Set or remove a limit in tokens per minute
         limit_tokens = POST "/v1/deployments/{model}/limits", Owner => token_usage::limit;
-        /// Scale, pause, resume, roll back or stop a deployment, or mirror its traffic to a version
+        /// Scale, pause, resume, roll back, restart or stop a deployment, set its access, or mirror its traffic
         change_deployment = POST "/v1/deployments/{model}/{change}", Owner => deployments::change;
         /// List approvals of releases
         list_approvals = GET "/v1/approvals", Anyone(Viewer) => deployments::approvals;
         /// Approve or deny a release
-        /// The user who requested the release cannot approve it.
+        /// The user who requested the release cannot approve it, nor can a tenant-admin who issued their token.
         decide_approval = POST "/v1/approvals/{model}/{version}", Tenant(TenantAdmin) => deployments::decide_approval;
 
         Gateways:

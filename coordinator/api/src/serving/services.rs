@@ -1,11 +1,12 @@
 //! Turns a request to deploy or promote a service into the request that the log stores.
 
+use super::access::is_hidden;
 use super::convert::{goal_from_http, overrides_from_http};
 use crate::datasets::resolution;
 use crate::server::{ApiError, App, Identity};
 use coordinator_admission::releases::{DeployRequest, ServiceSpec};
 use coordinator_admission::{Rejection, RejectionKind};
-use coordinator_core::deployments::Deployment;
+use coordinator_core::deployments::{Deployment, name_unavailable};
 use coordinator_core::state::State;
 use platform_proto::http::{DeploymentRequest, ServiceRequest};
 use platform_spec::{ModelName, PoolName, SERVICES_LEVEL, TenantName};
@@ -40,6 +41,13 @@ pub(super) async fn next_release(
         ));
     }
     let name = ModelName::new(&request.model)?;
+    app.driver.read(|state| {
+        if is_hidden(state, identity, name.as_str()) {
+            return Err(name_unavailable(&name, &identity.tenant));
+        }
+        Ok(())
+    })?;
+
     let http = service.run.launch.http.take();
     let mut run = app.authorize_spec(identity, service.run)?;
     run.launch.http = http;
@@ -89,6 +97,9 @@ pub(super) async fn next_release(
         service: Some(Box::new(service)),
         timeout_ms: request.timeout_ms,
         cors_origins: request.cors_origins,
+        unhealthy_timeout_ms: request.unhealthy_timeout_ms,
+        max_body_bytes: request.max_body_bytes,
+        access: request.access,
     };
     Ok(ResolvedRelease {
         request,
@@ -168,6 +179,9 @@ pub(super) fn promotion(
         reason: request.reason.clone(),
         timeout_ms: request.timeout_ms,
         cors_origins: request.cors_origins.clone(),
+        unhealthy_timeout_ms: request.unhealthy_timeout_ms,
+        max_body_bytes: request.max_body_bytes,
+        access: request.access.clone(),
         ..staged
     };
     Ok(Some(ResolvedRelease {

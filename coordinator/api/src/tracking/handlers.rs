@@ -7,6 +7,7 @@ use super::permissions::{
 };
 use crate::server::params::array_id;
 use crate::server::{ApiError, App, Call, Identity};
+use crate::serving::access::is_hidden;
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, Query};
@@ -438,11 +439,14 @@ pub async fn series(
 }
 
 /// GET /v1/models. Lists registered models. Their names are shared by all tenants, so everybody may list them.
-/// Manifests and files are visible only to the model's tenant.
+/// Manifests and files are visible only to the model's tenant. A restricted deployment hides its model.
 pub async fn models(
     Call { app, identity }: Call,
 ) -> Result<Json<ReportWithGaps<ModelList>>, ApiError> {
-    let registered = app.tracking.models().await?;
+    let mut registered = app.tracking.models().await?;
+    app.driver
+        .read(|state| registered.retain(|model| !is_hidden(state, &identity, &model.name)));
+
     let mut models = Vec::with_capacity(registered.len());
     for model in registered {
         models.push(model_view(&app, &identity, model).await?);
@@ -455,7 +459,8 @@ pub async fn model(
     Call { app, identity }: Call,
     Path(name): Path<String>,
 ) -> Result<Json<ModelView>, ApiError> {
-    let Some(model) = app.tracking.model(&name).await? else {
+    let hidden = app.driver.read(|state| is_hidden(state, &identity, &name));
+    let Some(model) = app.tracking.model(&name).await?.filter(|_| !hidden) else {
         let unknown = ApiError::not_found(format!("model {name:?} does not exist"))
             .hint("see the models with: platform models list");
         return Err(app.with_gap_hint(unknown).await);

@@ -2,6 +2,7 @@
 
 pub(crate) mod commands;
 mod delegation;
+mod issuers;
 mod rules;
 mod types;
 

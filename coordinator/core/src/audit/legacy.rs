@@ -139,6 +139,7 @@ pub(crate) fn detail(command: &Command) -> String {
             tenant,
             user,
             role,
+            ..
         }) => submit_detail(&mut text, spec, tenant, user, *role).and_then(|()| {
             let indexes: Vec<String> = request.indexes.iter().map(ToString::to_string).collect();
             write!(
@@ -287,6 +288,7 @@ pub(crate) fn detail(command: &Command) -> String {
             tenant,
             user,
             role,
+            ..
         }) => write!(
             text,
             "goal={:?} tenant={tenant} user={user} role={} overrides={:?} reason={:?} stateful={} bypass_pipeline={} \

@@ -5,8 +5,8 @@ use crate::audit::{Record, release_subject};
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use coordinator_admission::releases::DeployRequest;
 use platform_spec::{
-    DEPLOYMENTS_LEVEL, HEALTH_LEVEL, INTEGRITY_LEVEL, MEASURED_MEMORY_LEVEL, ModelName,
-    PIPELINES_LEVEL, Role, SERVICES_LEVEL, TenantName, UserName,
+    DEPLOYMENTS_LEVEL, DeploymentAccess, HEALTH_LEVEL, INTEGRITY_LEVEL, MEASURED_MEMORY_LEVEL,
+    ModelName, PIPELINES_LEVEL, PRODUCTION_LEVEL, Role, SERVICES_LEVEL, TenantName, UserName,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -20,6 +20,9 @@ pub struct Deploy {
     pub tenant: TenantName,
     pub user: UserName,
     pub role: Role,
+    /// Id of the requester's token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
 }
 
 impl CommandHandler for Deploy {
@@ -29,9 +32,18 @@ impl CommandHandler for Deploy {
             service,
             timeout_ms,
             cors_origins,
+            unhealthy_timeout_ms,
+            max_body_bytes,
+            access,
             ..
         } = &*self.request;
-        if service.is_some() || timeout_ms.is_some() || !cors_origins.is_empty() {
+        if self.token.is_some()
+            || unhealthy_timeout_ms.is_some()
+            || max_body_bytes.is_some()
+            || access.is_some()
+        {
+            PRODUCTION_LEVEL
+        } else if service.is_some() || timeout_ms.is_some() || !cors_origins.is_empty() {
             SERVICES_LEVEL
         } else if score.is_some_and(|score| score.flaw.is_some()) {
             INTEGRITY_LEVEL
@@ -43,7 +55,14 @@ impl CommandHandler for Deploy {
     }
 
     fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {
-        state.deploy(&self.request, &self.tenant, &self.user, self.role, actor)
+        state.deploy(
+            &self.request,
+            &self.tenant,
+            &self.user,
+            self.role,
+            self.token.as_deref(),
+            actor,
+        )
     }
 
     fn subject(&self, _events: &[Event]) -> String {
@@ -62,7 +81,11 @@ impl CommandHandler for Deploy {
             .with("bypass_pipeline", &self.request.bypass_pipeline)
             .with("tags", &self.request.tags)
             .with("timeout_ms", &self.request.timeout_ms)
-            .with("cors_origins", &self.request.cors_origins);
+            .with("cors_origins", &self.request.cors_origins)
+            .with("unhealthy_timeout_ms", &self.request.unhealthy_timeout_ms)
+            .with("max_body_bytes", &self.request.max_body_bytes)
+            .with("access", &self.request.access)
+            .with("token", &self.token);
         let Some(run) = self.request.service.as_ref().map(|service| &service.run) else {
             return record;
         };
@@ -76,6 +99,34 @@ impl CommandHandler for Deploy {
             .with("secrets", &run.secrets)
             .with("volumes", &run.launch.volumes)
             .with("data", &run.launch.data)
+    }
+}
+
+/// Change who may call a deployment, in all its versions.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SetAccess {
+    pub model: ModelName,
+    pub access: DeploymentAccess,
+    pub reason: Option<String>,
+}
+
+impl CommandHandler for SetAccess {
+    fn feature_level(&self) -> u32 {
+        PRODUCTION_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.set_access(&self.model, &self.access)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.model.to_string()
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default()
+            .with("access", &self.access)
+            .with("reason", &self.reason)
     }
 }
 

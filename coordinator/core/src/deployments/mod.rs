@@ -1,5 +1,6 @@
 //! Deployments and their releases.
 
+mod access;
 pub(crate) mod commands;
 pub(crate) mod health;
 mod precedence;

@@ -7,7 +7,9 @@ use super::types::{AccuracyDrop, Approval, ApprovalDecision, Deployment, Release
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::releases::{self, AdmittedRelease, DeployRequest, Goal};
 use coordinator_admission::{Rejection, RejectionKind};
-use platform_spec::{ModelName, Role, TenantName, UserName, has_tenant, may_be_same_actor};
+use platform_spec::{
+    DeploymentAccess, ModelName, Role, TenantName, UserName, has_tenant, may_be_same_actor,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -29,7 +31,12 @@ impl State {
         tenant: &TenantName,
         role: Role,
     ) -> Result<AdmittedRelease, Rejection> {
+        if self.is_hidden_from(request.model.as_str(), tenant) {
+            return Err(name_unavailable(&request.model, tenant));
+        }
+        self.check_access(request.access.as_ref())?;
         self.check_service_version(request, tenant)?;
+
         let known = self.deployments.get(&request.model);
         if let Some(owner) = known
             .map(|known| &known.tenant)
@@ -48,11 +55,15 @@ impl State {
             return Err(already_deployed(request, release));
         }
         let mut request = request.clone();
+        request.access = self.requested_access(&request);
         if let Some(staged) = release.filter(|release| !release.phase.is_ended()) {
             let before = &staged.spec.request;
             // If the staged release skipped validation, keep that flag, so that production needs its own approval.
             request.bypass_pipeline |= before.bypass_pipeline;
             request.timeout_ms = request.timeout_ms.or(before.timeout_ms);
+            request.unhealthy_timeout_ms =
+                request.unhealthy_timeout_ms.or(before.unhealthy_timeout_ms);
+            request.max_body_bytes = request.max_body_bytes.or(before.max_body_bytes);
             if request.cors_origins.is_empty() {
                 request.cors_origins.clone_from(&before.cors_origins);
             }
@@ -102,6 +113,7 @@ impl State {
         tenant: &TenantName,
         user: &UserName,
         role: Role,
+        token: Option<&str>,
         actor: &str,
     ) -> ApplyResult {
         let admitted = self.admit_release(request, tenant, role)?;
@@ -114,6 +126,7 @@ impl State {
             expires_us: time_us
                 .saturating_add(self.policy.serving.approval_within_ms.saturating_mul(1000)),
             consent: None,
+            token_issuers: token.map(|id| self.token_issuers(id)).unwrap_or_default(),
         });
         let deployment = self
             .deployments
@@ -132,10 +145,12 @@ impl State {
             // The staged release is already validated, so keep its replicas, and add more if production needs them.
             release.replicas = release.replicas.max(admitted.spec.replicas);
             release.least_replicas = release.least_replicas.max(admitted.spec.replicas);
+            release.access.clone_from(&admitted.spec.request.access);
             release.spec = Arc::new(admitted.spec);
             release.admitted_replica = None;
             release.goal = Goal::Production;
             release.shadow_percent = 0;
+            deployment.adopt_access(request.version);
             supersede_rollouts(deployment, request.version, time_us);
             return Ok(changed);
         }
@@ -169,6 +184,7 @@ impl State {
             established_replicas: None,
             restart_before: None,
             rolling_update: None,
+            access: admitted.spec.request.access.clone(),
             spec: Arc::new(admitted.spec),
         };
         let first = if needs_approval {
@@ -178,6 +194,7 @@ impl State {
         };
         release.enter(first, time_us);
         deployment.releases.insert(request.version, release);
+        deployment.adopt_access(request.version);
         supersede_rollouts(deployment, request.version, time_us);
         self.notify_of_approval(model, request.version);
         Ok(changed)
@@ -194,6 +211,7 @@ impl State {
     ) -> ApplyResult {
         let time_us = self.time_us;
         let creators = self.token(token).ok().map(|token| self.creators_of(token));
+        let common_issuer = self.common_issuer(model, version, token, actor);
         // An SSO user may have changed tenant since the request, so compare only the name.
         let has_account = self.account(&decision.by).is_ok();
         let release = self.release_mut(model, version)?;
@@ -252,6 +270,20 @@ impl State {
                 "a tenant-admin who is not the requester, with a token that the requester did not create",
             ));
         }
+        if let Some(issuer) = common_issuer.filter(|_| decision.agrees) {
+            let issuer = issuer.trim_start_matches("user:");
+            return Err(Rejection::refused(format!(
+                "{issuer} could have used both your token and the one that requested {name}, so a second person must \
+                 approve it"
+            ))
+            .allowed(format!("an administrator other than {issuer}, with a token that {issuer} did not create"))
+            .hint(format!(
+                "ask a platform-admin to approve it; for later releases, {} can log in through SSO or get a token \
+                 from a platform-admin",
+                release.by
+            )));
+        }
+
         let agrees = decision.agrees;
         let reason = decision.reason.clone();
         let by = decision.by.clone();
@@ -259,13 +291,52 @@ impl State {
         if agrees {
             let first = first_phase(release);
             release.enter(first, time_us);
-            supersede_rollouts(self.deployment_mut(model)?, version, time_us);
+            let deployment = self.deployment_mut(model)?;
+            deployment.adopt_access(version);
+            supersede_rollouts(deployment, version, time_us);
         } else {
             let reason = reason
                 .map(|reason| format!(": {reason}"))
                 .unwrap_or_default();
             release.failure = Some(format!("{by} did not agree{reason}"));
             release.enter(ReleasePhase::Failed, time_us);
+        }
+        Ok(vec![changed(model)])
+    }
+
+    /// Returns an issuer of the requester's token who is the approver, or who issued the approver's token too.
+    fn common_issuer(
+        &self,
+        model: &ModelName,
+        version: u64,
+        token: &str,
+        approver: &str,
+    ) -> Option<String> {
+        let release = self.deployments.get(model)?.releases.get(&version)?;
+        let mut approvers = self.token_issuers(token);
+        approvers.insert(approver.to_owned());
+
+        let mut issuers = release.approval.as_ref()?.token_issuers.iter();
+        issuers
+            .find(|issuer| {
+                approvers
+                    .iter()
+                    .any(|approver| self.may_be_same_person(issuer, approver))
+            })
+            .cloned()
+    }
+
+    pub(super) fn set_access(
+        &mut self,
+        model: &ModelName,
+        access: &DeploymentAccess,
+    ) -> ApplyResult {
+        self.check_access(Some(access))?;
+
+        let deployment = self.deployment_mut(model)?;
+        deployment.access = Some(access.clone());
+        for release in deployment.releases.values_mut() {
+            release.access = None;
         }
         Ok(vec![changed(model)])
     }
@@ -519,6 +590,15 @@ pub fn unknown_deployment(model: &str) -> Rejection {
         format!("model {model:?} is not deployed"),
     )
     .hint("see the deployments with: platform deployments list")
+}
+
+/// Builds the error for the name of a restricted deployment. It reveals neither its owner nor its kind.
+pub fn name_unavailable(name: &ModelName, tenant: &TenantName) -> Rejection {
+    Rejection::new(
+        RejectionKind::Conflict,
+        format!("the name {name} is not available"),
+    )
+    .hint(format!("choose another name, such as {name}-{tenant}"))
 }
 
 pub(super) fn not_served(model: &ModelName, version: u64, phase: ReleasePhase) -> Rejection {

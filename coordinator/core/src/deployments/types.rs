@@ -2,7 +2,9 @@
 
 use coordinator_admission::releases::{Goal, ReleaseSpec, ServiceSpec, replica_memory_mib};
 use platform_spec::services::Health;
-use platform_spec::{ModelName, RunId, TenantName, TokenLimits, UserName, WorkloadSpec, tenant_of};
+use platform_spec::{
+    DeploymentAccess, ModelName, RunId, TenantName, TokenLimits, UserName, WorkloadSpec, tenant_of,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,6 +31,9 @@ pub struct Deployment {
     /// Set while production has fewer ready replicas than it should.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outage: Option<Outage>,
+    /// Who may call. `None` if it was never set, which allows everybody.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access: Option<DeploymentAccess>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,6 +106,9 @@ pub struct Release {
     pub restart_before: Option<RunId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolling_update: Option<RollingUpdate>,
+    /// Requested access that does not apply to the deployment yet, because the release is staged or awaits approval.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access: Option<DeploymentAccess>,
 }
 
 /// A drop of live accuracy below the expected value.
@@ -177,6 +185,9 @@ pub struct Approval {
     pub digest: String,
     pub expires_us: u64,
     pub consent: Option<ApprovalDecision>,
+    /// Actors who could have used the requester's token, as of the request. None of them is a second person.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub token_issuers: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -198,6 +209,7 @@ impl Deployment {
             releases: BTreeMap::new(),
             token_limits: TokenLimits::default(),
             outage: None,
+            access: None,
         }
     }
 

@@ -3,8 +3,8 @@
 use crate::audit::{Record, changes};
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{
-    DEFAULT_IMAGE_LEVEL, HEALTH_LEVEL, HealthPolicy, PACKAGE_INDEXES_LEVEL, PEOPLE_LEVEL, Policy,
-    PoolName, PoolOrder,
+    DEFAULT_IMAGE_LEVEL, HEALTH_LEVEL, HealthPolicy, PACKAGE_INDEXES_LEVEL, PEOPLE_LEVEL,
+    PRODUCTION_LEVEL, Policy, PoolName, PoolOrder,
 };
 use serde::{Deserialize, Serialize};
 
@@ -47,7 +47,9 @@ pub struct SetPolicy {
 
 impl CommandHandler for SetPolicy {
     fn feature_level(&self) -> u32 {
-        let level = if !self.policy.time_zone.is_utc() || !self.policy.finance.is_default() {
+        let level = if self.policy.serving.access.is_some() {
+            PRODUCTION_LEVEL
+        } else if !self.policy.time_zone.is_utc() || !self.policy.finance.is_default() {
             PEOPLE_LEVEL
         } else if !self.policy.package_indexes.is_empty() {
             PACKAGE_INDEXES_LEVEL

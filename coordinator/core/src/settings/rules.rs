@@ -175,6 +175,7 @@ impl State {
         priorities::check_classes(policy, &self.tenants)?;
         finance_policy::check(policy, &self.tenants)?;
         releases::check_policy(&policy.serving)?;
+        self.check_access(policy.serving.access.as_ref())?;
         if let Some(image) = &policy.default_image {
             runs::check_image(image)?;
         }

@@ -38,6 +38,7 @@ impl State {
         tenant.parent = parent.cloned();
         tenant.weight = weight.unwrap_or(tenant.weight);
         self.tenants.put(tenant);
+        self.refresh_restricted_routes();
         Ok(vec![Event::SettingsChanged])
     }
 
@@ -59,6 +60,7 @@ impl State {
             // Move the tenant's usage from its old ancestors to its new ones.
             self.reindex();
             self.recount_tenant_budgets();
+            self.refresh_restricted_routes();
             if !self.policy.finance.discounts.is_empty() {
                 self.reprice_live_grants(self.time_us);
             }

@@ -1,8 +1,8 @@
 //! Deployments of registered models, their releases and approvals.
 
 use crate::http::Artifact;
-use platform_spec::services::ServiceRouting;
-use platform_spec::{Override, RunSpec};
+use platform_spec::services::{Health, ServiceRouting};
+use platform_spec::{DeploymentAccess, Override, RunSpec};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -43,12 +43,21 @@ pub struct DeploymentRequest {
     /// A command to serve in place of a registered model. It becomes the next version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<Box<ServiceRequest>>,
-    /// How long gateways wait for data from a replica, in milliseconds. Absent: one minute.
+    /// How long gateways wait for data from a replica, in milliseconds. Absent: one minute, or ten for an LLM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
     /// Origins whose pages may call the deployment from a browser, or `*` for all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cors_origins: Vec<String>,
+    /// Time after which an unhealthy replica is replaced, in milliseconds. 0: never. Absent: 30 seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unhealthy_timeout_ms: Option<u64>,
+    /// Maximum size of a request body. Absent: 64 MiB, or 16 for the model server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_body_bytes: Option<u64>,
+    /// Who may call. Absent: the deployment keeps its access, or gets the policy's default if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access: Option<DeploymentAccess>,
 }
 
 /// A command that serves HTTP.
@@ -94,7 +103,7 @@ pub struct DeploymentList {
 }
 
 /// A current or past deployment of a model, with all its releases.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct DeploymentView {
     /// Name of the model. Gateways serve it as `/NAME`.
     pub model: String,
@@ -111,6 +120,18 @@ pub struct DeploymentView {
     /// What a rollback would do now. Absent if there is nothing to roll back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<RollbackView>,
+    /// Whether production has its replicas. Absent if no version is in production.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<Health>,
+    /// Why production is degraded or down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health_cause: Option<String>,
+    /// When production became degraded or down.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unhealthy_since_us: Option<u64>,
+    /// Who may call the deployment. Absent: all tenants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access: Option<DeploymentAccess>,
 }
 
 /// The effect of a rollback.
@@ -209,12 +230,27 @@ pub struct ReleaseView {
     /// Id of a service's replica that ended last, or of the one that made the release fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_run: Option<String>,
-    /// How long gateways wait for data from a replica, in milliseconds. Absent: one minute.
+    /// How long gateways wait for data from a replica, in milliseconds. Absent: one minute, or ten for an LLM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
     /// Origins whose pages may call the deployment from a browser, or `*` for all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cors_origins: Vec<String>,
+    /// Time after which an unhealthy replica is replaced, in milliseconds. 0: never. Absent: 30 seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unhealthy_timeout_ms: Option<u64>,
+    /// Maximum size of a request body. Absent: 64 MiB, or 16 for the model server.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_body_bytes: Option<u64>,
+    /// Access that this release requests, until it applies to the whole deployment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access: Option<DeploymentAccess>,
+    /// During a restart: the number of replicas from before it that have not ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restarting: Option<u32>,
+    /// Settings of the production version that this planned or unfinished release lacks, such as `--env MODE`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dropped: Vec<String>,
 }
 
 /// How long recent releases typically stayed in one state.
@@ -338,6 +374,9 @@ pub struct DeploymentChange {
     /// With `shadow`: percentage of production requests to copy to this version. Defaults to 100.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub percent: Option<u32>,
+    /// Who may call the deployment, in all its versions. Required for `access`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access: Option<DeploymentAccess>,
     /// Reason, for the audit log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,

@@ -77,3 +77,10 @@ def test_unsuccessful_deployment_reports_the_reason(script, store, releases, out
 def test_deploy_without_a_server_suggests_login(script):
     _, err = script('platform.deploy("churn")', fails=True)
     assert "platform login" in err.splitlines()[-1]
+
+
+@pytest.mark.parametrize(("access", "sent"), [("all", "all"), ([], "tenant"), (["nlp", "ads"], "tenant,nlp,ads")])
+def test_access_is_a_keyword_or_a_list_of_tenants(script, store, access, sent):
+    store.releases = [release("validating")]
+    deploy(script, store, f'platform.deploy("churn", access={access!r})')
+    assert store.deployed[0]["access"] == sent

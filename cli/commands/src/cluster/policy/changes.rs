@@ -105,7 +105,7 @@ pub struct PolicyChanges {
     #[arg(long = "no-package-index", value_name = "PACKAGE")]
     pub no_package_indexes: Vec<String>,
     /// Defaults and limits for deployments: replicas=2, max-replicas=20, gpus=1, cpu=4, memory=16G, min-accuracy=0.75,
-    /// approval-timeout=24h
+    /// approval-timeout=24h, access=all
     #[arg(long, value_name = "KEY=VALUE", value_parser = serving_setting)]
     pub serving: Vec<ServingSetting>,
     /// Response to a fault, named as in `platform nodes show`: xid-31=notify, 'xid-*=quarantine'

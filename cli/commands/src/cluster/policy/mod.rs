@@ -13,6 +13,8 @@ use cli_output::{Printer, amounts};
 use platform_proto::http::{PolicyTest, PolicyTested, PolicyView, RetentionView};
 use platform_spec::Zone;
 
+const COMPLETE_POLICY: &str = "/v1/policy?access=true";
+
 /// `platform policy`.
 #[derive(Debug, Subcommand)]
 pub enum Policy {
@@ -81,7 +83,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Policy) -> Outcome
 }
 
 async fn show(client: &Client, printer: &Printer) -> Outcome {
-    let policy: PolicyView = client.get("/v1/policy").await?;
+    let policy: PolicyView = client.get(COMPLETE_POLICY).await?;
     let zone = time_zone::by_name(client, policy.time_zone.as_deref()).await?;
     let rules = match client.get::<RetentionView>(retention::PATH).await {
         // Older coordinators have no retention rules.
@@ -99,7 +101,7 @@ async fn set(client: &Client, printer: &Printer, args: Set) -> Outcome {
     changes.check()?;
     let sets_classes =
         !changes.priority_classes.is_empty() || !changes.no_priority_classes.is_empty();
-    let current: PolicyView = client.get("/v1/policy").await?;
+    let current: PolicyView = client.get(COMPLETE_POLICY).await?;
     if args
         .version
         .is_some_and(|version| version != current.version)
@@ -147,7 +149,8 @@ async fn apply_changes(
 async fn test(client: &Client, printer: &Printer, args: Test) -> Outcome {
     args.changes.check()?;
     let since_us = time_zone::timestamp_us(client, &args.since, amounts::now_us()).await?;
-    let (policy, _) = apply_changes(client, client.get("/v1/policy").await?, args.changes).await?;
+    let (policy, _) =
+        apply_changes(client, client.get(COMPLETE_POLICY).await?, args.changes).await?;
     let test = PolicyTest { policy, since_us };
     let tested: PolicyTested = client.post("/v1/policy/test", &test).await?;
     printer.finish(&tested, |paint| cli_views::policy_tested(&tested, paint))

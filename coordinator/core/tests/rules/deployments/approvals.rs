@@ -2,13 +2,13 @@
 
 use super::rollout::*;
 use coordinator_admission::releases::{DeployRequest, Goal};
-use coordinator_core::access::Grantor;
+use coordinator_core::access::{Grantor, Token};
 use coordinator_core::commands;
 use coordinator_core::commands::{Command, Entry};
 use coordinator_core::deployments::ReleasePhase;
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
-use platform_spec::UserName;
+use platform_spec::{Role, TenantName, UserName};
 
 fn review(world: &World, user: &str, token: &str, agrees: bool) -> Command {
     let approval = release(world, 1).approval.as_ref().unwrap();
@@ -193,4 +193,108 @@ fn promotion_from_staging_is_checked_against_production_policy() {
         "production should need a separate approval"
     );
     assert_eq!(weights(&world), [(1, 100)]);
+}
+
+/// Creates users whose tokens have their names as ids. `eve` has invited `guest`, and `root` has invited `ana`.
+fn team() -> World {
+    use Role::{Member, PlatformAdmin, TenantAdmin};
+    let mut world = world();
+    for (user, role, issuer, is_delegated) in [
+        ("root", PlatformAdmin, "root", false),
+        ("eve", TenantAdmin, "root", false),
+        ("bob", TenantAdmin, "root", false),
+        ("ana", Member, "root", false),
+        ("guest", Member, "eve", false),
+        ("bo", Member, "eve", true),
+        ("deputy", TenantAdmin, "eve", true),
+        ("bot", Member, "deputy", true),
+    ] {
+        let grantor = Grantor {
+            user: UserName::new(issuer).unwrap(),
+            tenant: TenantName::default_tenant(),
+            role: TenantAdmin,
+            parent: (issuer == "deputy").then(|| issuer.to_owned()),
+        };
+        let token = Token {
+            id: user.to_owned(),
+            user: UserName::new(user).unwrap(),
+            tenant: TenantName::default_tenant(),
+            role,
+            created_us: 0,
+            expires_us: None,
+            revoked: false,
+            created_by: Some(format!("user:{issuer}@default")),
+            grantor: is_delegated.then(|| Box::new(grantor)),
+        };
+        world.accept(Command::CreateToken(commands::CreateToken {
+            hash: user.to_owned(),
+            token,
+        }));
+    }
+    world
+}
+
+fn apply_as(world: &mut World, user: &str, command: Command) {
+    world.apply_entry(Entry {
+        stamp_us: world.now_us,
+        actor: format!("user:{user}@default"),
+        idempotency_key: None,
+        command,
+    });
+}
+
+fn deploy_as(world: &mut World, user: &str, token: &str, request: DeployRequest) {
+    let command = Command::Deploy(commands::Deploy {
+        request: Box::new(request),
+        tenant: TenantName::default_tenant(),
+        user: UserName::new(user).unwrap(),
+        role: Role::Member,
+        token: Some(token.to_owned()),
+    });
+    apply_as(world, user, command);
+}
+
+#[test]
+fn issuer_of_the_requesters_token_is_no_second_person() {
+    let cases = [
+        ("bo", "eve", false),
+        ("bo", "deputy", false),
+        ("bot", "eve", false),
+        ("guest", "eve", false),
+        ("bo", "bob", true),
+        ("bo", "root", true),
+        ("ana", "eve", true),
+        ("ana", "root", true),
+        ("bob", "eve", true),
+    ];
+    for (requester, approver, is_allowed) in cases {
+        for from_run in [false, true] {
+            let mut world = team();
+            let mut token = requester.to_owned();
+            if from_run {
+                deploy_as(&mut world, requester, &token, request(2));
+                token = format!("{}/1", release(&world, 2).validation.unwrap());
+            }
+            deploy_as(
+                &mut world,
+                requester,
+                &token,
+                DeployRequest {
+                    bypass_pipeline: true,
+                    ..request(1)
+                },
+            );
+            world.accept(Command::RevokeToken(commands::RevokeToken {
+                id: requester.to_owned(),
+            }));
+
+            let approve = review(&world, approver, approver, true);
+            apply_as(&mut world, approver, approve);
+            assert_eq!(
+                phase(&world, 1) == ReleasePhase::Starting,
+                is_allowed,
+                "{requester} with {token}, {approver}"
+            );
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! Deployments and their releases.
 
+mod access;
 mod approvals;
 mod guardrails;
 mod memory;

@@ -42,6 +42,9 @@ pub fn request(version: u64) -> DeployRequest {
         service: None,
         timeout_ms: None,
         cors_origins: Vec::new(),
+        unhealthy_timeout_ms: None,
+        max_body_bytes: None,
+        access: None,
         overrides: ServingOverrides::default(),
         reason: None,
     }
@@ -49,6 +52,7 @@ pub fn request(version: u64) -> DeployRequest {
 
 pub fn deploy(request: DeployRequest) -> Command {
     Command::Deploy(commands::Deploy {
+        token: None,
         request: Box::new(request),
         tenant: TenantName::default_tenant(),
         user: UserName::new("ana").unwrap(),
@@ -105,7 +109,7 @@ pub(crate) fn world() -> World {
 }
 
 /// Deploys and validates a version, then starts its replicas.
-fn roll_out(world: &mut World, version: u64) {
+pub(super) fn roll_out(world: &mut World, version: u64) {
     world.accept(deploy(request(version)));
     validate(world, version, 0);
     start_replicas(world);
@@ -645,6 +649,7 @@ fn rejects_duplicate_or_cross_tenant_deployment() {
             .contains("already deployed")
     );
     let foreign = Command::Deploy(commands::Deploy {
+        token: None,
         request: Box::new(request(2)),
         tenant: tenant_name("vision"),
         user: UserName::new("eve").unwrap(),

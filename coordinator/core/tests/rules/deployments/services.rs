@@ -4,14 +4,14 @@ use super::rollout::{
     canary_verdict, deploy, finish_stopping, model, phase, release, request, start_replicas,
     validate, weights,
 };
-use coordinator_admission::releases::{DeployRequest, Goal, ServiceSpec};
+use coordinator_admission::releases::{DeployRequest, Goal, ServiceSpec, dropped_settings};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::deployments::ReleasePhase;
 use coordinator_core::prefetch::add_runtime_variants;
 use coordinator_core::runs::EndKind;
 use coordinator_fixtures::*;
 use platform_spec::datasets::{DataInput, DataVersion};
-use platform_spec::services::{HttpServer, ServiceRouting};
+use platform_spec::services::{Engine, HttpServer, LlmRouting, ServiceRouting};
 use platform_spec::{DATASETS_LEVEL, RankPhase, Role, SERVICES_LEVEL, WorkloadSpec};
 
 fn service(version: u64) -> DeployRequest {
@@ -362,4 +362,66 @@ fn release_fails_if_only_one_of_its_replicas_can_start() {
         world.end(other, 0, EndKind::Exited { code: 1 });
     }
     assert_eq!(phase(&world, 1), ReleasePhase::Failed);
+}
+
+#[test]
+fn dropped_settings_are_named_without_their_values() {
+    let engine = |command: &str| {
+        let mut request = service(1);
+        run(&mut request).command = command.split(' ').map(str::to_owned).collect();
+        request.service.as_mut().unwrap().routing.llm = Some(LlmRouting {
+            engine: Engine::Vllm,
+            alias: None,
+        });
+        request
+    };
+    let mut old =
+        engine("launch --simulated-gpu=T4 -- --api-key=hunter2 --max_num_seqs 8 --seed -1");
+    old.timeout_ms = Some(5_000);
+    run(&mut old).secrets.push("hub".to_owned());
+    run(&mut old)
+        .environment
+        .insert("KEY".to_owned(), "hunter2".to_owned());
+    let new = engine("launch -- --max-num-seqs=4 --seed 1");
+
+    assert_eq!(
+        dropped_settings(&old, &new),
+        [
+            "--env KEY",
+            "--secret hub",
+            "--timeout",
+            "engine argument --api-key"
+        ]
+    );
+    assert!(dropped_settings(&new, &old).is_empty());
+}
+
+#[test]
+fn body_limit_and_unhealthy_timeout_are_checked_and_survive_promotion() {
+    let mut world = super::rollout::world();
+    let staged = |timeout_ms, bytes| {
+        deploy(DeployRequest {
+            goal: Goal::Staging,
+            unhealthy_timeout_ms: Some(timeout_ms),
+            max_body_bytes: Some(bytes),
+            ..request(1)
+        })
+    };
+    for (timeout_ms, bytes) in [(1, 1 << 20), (u64::MAX, 1 << 20), (0, 0), (0, 1 << 30)] {
+        assert!(
+            world
+                .reject(staged(timeout_ms, bytes))
+                .message
+                .contains("out of range")
+        );
+    }
+
+    world.accept(staged(0, 100 << 20));
+    world.accept(deploy(request(1)));
+    let spec = &release(&world, 1).spec;
+    assert_eq!(spec.unhealthy_timeout_ms(), None);
+    assert_eq!(
+        spec.replica().command.last().unwrap(),
+        "--largest-body-mib=100"
+    );
 }
