@@ -370,6 +370,7 @@ pub fn policy() -> PolicyView {
         time_zone: None,
         finance: None,
         serving: Some(ServingPolicy {
+            access: None,
             replicas: 2,
             most_replicas: 20,
             gpus: 1,
