@@ -6,8 +6,9 @@ use bytes::Bytes;
 use http::{HeaderValue, Method, Request, StatusCode, Uri, header};
 use http_body_util::Full;
 use platform_proto::http::{
-    BrowserCredential, BrowserSession, REPLICA_END_WAIT_MS, ROUTES_SERVICES_HEADER, ROUTES_WAIT_MS,
-    RenewalAnswer, RenewalRequest, ReplicaEnd, RouteTable, TrafficReceipt, TrafficReport, Whoami,
+    BrowserCredential, BrowserSession, REPLICA_END_WAIT_MS, ROUTES_ACCESS_HEADER,
+    ROUTES_SERVICES_HEADER, ROUTES_WAIT_MS, RenewalAnswer, RenewalRequest, ReplicaEnd, RouteTable,
+    TrafficReceipt, TrafficReport, Whoami,
 };
 use platform_spec::Role;
 use platform_transport::{HttpClient, SERVER_NAME, anonymous_client_config, connector};
@@ -92,6 +93,7 @@ impl CoordinatorClient {
             .header(header::AUTHORIZATION, bearer)
             .header(header::CONTENT_TYPE, "application/json")
             .header(ROUTES_SERVICES_HEADER, "true")
+            .header(ROUTES_ACCESS_HEADER, "true")
             .body(Full::new(Bytes::from(body)))
             .map_err(|error| CallError::Unavailable(error.to_string()))?;
         let http = self
@@ -163,12 +165,11 @@ impl CoordinatorClient {
     fn validation(response: Result<Bytes, CallError>) -> Validation {
         match response {
             Ok(body) => match serde_json::from_slice::<Whoami>(&body) {
-                Ok(whoami) => Validation::Valid(Arc::new(Caller {
-                    may_run_code: Role::parse(&whoami.role)
-                        .is_some_and(|role| role.includes(Role::Member)),
-                    tenant: whoami.tenant,
-                    user: whoami.user,
-                })),
+                Ok(whoami) => Validation::Valid(Arc::new(Caller::new(
+                    whoami.tenant,
+                    whoami.user,
+                    Role::parse(&whoami.role),
+                ))),
                 Err(error) => {
                     tracing::warn!(%error, "failed to parse the coordinator's whoami response");
                     Validation::Unavailable

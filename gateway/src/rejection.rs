@@ -118,7 +118,7 @@ impl Rejection {
                 error.to_string(),
             )
             .allowed(format!("{bytes} bytes"))
-            .hint("send fewer rows per request"),
+            .hint("send less per request, or deploy again with a higher --max-body"),
             BodyError::Incomplete => {
                 Self::new(StatusCode::BAD_REQUEST, "invalid", error.to_string())
             }
@@ -333,6 +333,29 @@ impl Rejection {
             500.. => ("server_error", None),
             _ => ("invalid_request_error", None),
         };
+        let mut body = json!(self.body);
+        body["error"] = json!({"message": self.full_message(), "type": kind, "param": null, "code": self.openai_code.or(code)});
+        self.into_response().map(|_| body.to_string().into())
+    }
+
+    /// Like [`Self::into_openai_response`], for Anthropic's clients.
+    pub fn into_anthropic_response(self) -> Response<Bytes> {
+        let kind = match self.status.as_u16() {
+            401 => "authentication_error",
+            403 => "permission_error",
+            404 => "not_found_error",
+            413 => "request_too_large",
+            429 => "rate_limit_error",
+            500.. => "api_error",
+            _ => "invalid_request_error",
+        };
+        let mut body = json!(self.body);
+        body["type"] = json!("error");
+        body["error"] = json!({"type": kind, "message": self.full_message()});
+        self.into_response().map(|_| body.to_string().into())
+    }
+
+    fn full_message(&self) -> String {
         let allowed = self
             .body
             .allowed
@@ -343,15 +366,18 @@ impl Rejection {
             allowed,
             self.body.hint.clone(),
         ];
-        let message = Vec::from_iter(parts.into_iter().flatten()).join("; ");
-        let mut body = json!(self.body);
-        body["error"] = json!({"message": message, "type": kind, "param": null, "code": self.openai_code.or(code)});
-        self.into_response().map(|_| body.to_string().into())
+        Vec::from_iter(parts.into_iter().flatten()).join("; ")
     }
 
     /// Like [`Self::into_response`], as a page for a browser. The page reloads itself if the error is temporary.
-    pub fn into_page(self) -> Response<Bytes> {
+    pub fn into_page(self, sign_in_url: Option<String>) -> Response<Bytes> {
         let escape = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;");
+        let sign_in = sign_in_url
+            .filter(|_| self.status == StatusCode::UNAUTHORIZED)
+            .map(|url| {
+                let url = escape(&url).replace('"', "&quot;");
+                format!(r#"<p><a href="{url}">Sign in through the console</a></p>"#)
+            });
         let hint = self.body.hint.as_deref().unwrap_or_default();
         let (advice, command) = hint.split_at(
             hint.find(": platform ")
@@ -362,6 +388,7 @@ impl Rejection {
             message = escape(&self.body.message),
             advice = escape(advice),
             command = escape(command),
+            sign_in = sign_in.unwrap_or_default(),
         );
         let mut response = self.into_response().map(|_| Bytes::from(page));
         let headers = response.headers_mut();

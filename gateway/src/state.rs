@@ -3,9 +3,10 @@
 use crate::GatewayConfig;
 use crate::coordinator::CoordinatorClient;
 use crate::core::browser::Site;
-use crate::core::llm::ApiRoute;
+use crate::core::llm::{ApiRoute, is_openai_text_route};
+use crate::core::web_app::AmbiguousRedirects;
 use crate::core::{
-    RateLimiter, RequestTarget, RouteOptions, Routing, Selection, TokenCache, Usage,
+    Caller, RateLimiter, RequestTarget, RouteOptions, Routing, Selection, TokenCache, Usage,
     numbered_request_id,
 };
 use crate::llm_state::LlmState;
@@ -34,6 +35,9 @@ pub struct Shared {
     pub url: String,
     /// URL at which browsers reach the workspace listener.
     pub workspaces_url: String,
+    /// The console's public URL, which the coordinator knows if single sign-on is set up.
+    pub sso_console_url: watch::Sender<Option<String>>,
+    ambiguous_redirects: Mutex<AmbiguousRedirects>,
     pub workspaces: Workspaces,
     pub coordinator: CoordinatorClient,
     /// TLS identity presented to nodes, once a certificate is issued.
@@ -80,6 +84,8 @@ impl Shared {
             name,
             url,
             workspaces_url,
+            sso_console_url: watch::Sender::new(None),
+            ambiguous_redirects: Mutex::default(),
             workspaces: Workspaces::default(),
             coordinator,
             identity: OnceLock::new(),
@@ -120,6 +126,45 @@ impl Shared {
 
     pub fn usage(&self) -> MutexGuard<'_, Usage> {
         self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn ambiguous_redirects(&self) -> MutexGuard<'_, AmbiguousRedirects> {
+        self.ambiguous_redirects
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the URL at which browsers reach the console, if it is known.
+    pub fn console_url(&self) -> Option<String> {
+        // A browser on the gateway's machine reaches the coordinator as the gateway does.
+        let is_local = self.config.listen.ip().is_loopback() && self.config.public_url.is_none();
+        let local = self
+            .config
+            .coordinator_url
+            .split(',')
+            .next()
+            .filter(|_| is_local);
+        let public = self.sso_console_url.borrow();
+        Some(
+            public
+                .as_deref()
+                .or(local)?
+                .trim_end_matches('/')
+                .to_owned(),
+        )
+    }
+
+    /// Returns the limit on a request's body. Until the model is known, that is the highest limit of any.
+    pub fn max_body_bytes(
+        &self,
+        target: &RequestTarget<'_>,
+        options: Option<&RouteOptions>,
+    ) -> u64 {
+        let default = self.config.max_body_bytes;
+        match options.and_then(|options| options.max_body_bytes) {
+            Some(highest) if target.model == RequestTarget::ANY_MODEL => highest.max(default),
+            own => own.unwrap_or(default),
+        }
     }
 
     /// Counts a request to a language model, which has ended after `elapsed_us`.
@@ -188,11 +233,12 @@ impl Shared {
     }
 
     /// See [`Routing::resolve`].
-    pub fn resolve<'a>(&self, path: &'a str) -> (RequestTarget<'a>, Option<Arc<RouteOptions>>) {
-        // A model that an earlier release deployed under the name `v1` keeps its other paths.
-        if (path == "/v1" || path.starts_with("/v1/"))
-            && (ApiRoute::parse(path).is_some() || !self.routing().serves("v1", None))
-        {
+    pub fn resolve<'a>(
+        &self,
+        path: &'a str,
+        caller: Option<&Caller>,
+    ) -> (RequestTarget<'a>, Option<Arc<RouteOptions>>) {
+        if self.is_shared_route(path, caller) {
             let target = RequestTarget {
                 model: RequestTarget::ANY_MODEL,
                 version: None,
@@ -201,15 +247,32 @@ impl Shared {
             return (target, Some(self.llm.options()));
         }
         match self.has_options.load(Ordering::Relaxed) {
-            true => self.routing().resolve(path),
+            true => self.routing().resolve(path, caller),
             false => (RequestTarget::parse(path), None),
         }
     }
 
+    /// Returns whether `path` belongs to all language models, and so names no deployment.
+    fn is_shared_route(&self, path: &str, caller: Option<&Caller>) -> bool {
+        match ApiRoute::parse(path) {
+            Some(ApiRoute::Models(_)) => true,
+            Some(_) if is_openai_text_route(path) => true,
+            None if path != "/v1" && !path.starts_with("/v1/") => false,
+            // A deployment named `score` or `v1` keeps its paths.
+            _ => !self
+                .routing()
+                .serves(RequestTarget::parse_web_app(path).model, None, caller),
+        }
+    }
+
     /// Selects a replica to mirror this request to, if any.
-    pub fn shadow(&self, target: &RequestTarget<'_>) -> Option<Selection<Arc<ConnectionPool>>> {
+    pub fn shadow(
+        &self,
+        target: &RequestTarget<'_>,
+        caller: &Caller,
+    ) -> Option<Selection<Arc<ConnectionPool>>> {
         let has_any = self.has_shadows.load(Ordering::Relaxed);
-        has_any.then(|| self.routing().shadow(target, self.now_us()))?
+        has_any.then(|| self.routing().shadow(target, Some(caller), self.now_us()))?
     }
 
     /// Counts a request against the tenant's rate limit, and fails if the limit is exceeded.

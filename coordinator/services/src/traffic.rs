@@ -9,8 +9,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+pub use platform_proto::http::CohortTraffic;
+
 /// A gateway that is silent for this long no longer counts as live. Gateways report every second.
 const GATEWAY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Bounds the memory for cohorts while no leader task takes them.
+const MAX_PENDING_COHORTS: usize = 65_536;
 
 /// Shared traffic statistics of all gateways.
 #[derive(Clone, Default)]
@@ -23,6 +27,8 @@ struct Inner {
     totals: BTreeMap<(String, u64), RequestStats>,
     /// The latest metrics by replica id. Every gateway reads the same engine, so their reports are not added up.
     engines: HashMap<String, (Instant, EngineSample)>,
+    /// Reported cohorts that the canary analysis has not taken yet.
+    cohorts: Vec<CohortTraffic>,
 }
 
 struct Gateway {
@@ -45,6 +51,9 @@ pub struct InFlight {
 
 impl Inner {
     fn record_usage(&mut self, reporter: &str, usage: UsageReport, now: Instant) {
+        if self.cohorts.len() < MAX_PENDING_COHORTS {
+            self.cohorts.extend(usage.cohorts);
+        }
         self.engines
             .retain(|_, (seen, _)| now.duration_since(*seen) <= GATEWAY_TIMEOUT);
         for (replica, load) in usage.engines {
@@ -109,6 +118,11 @@ impl Traffic {
             .flat_map(|gateway| gateway.spent_elsewhere)
             .map(Into::into)
             .collect()
+    }
+
+    /// Returns the cohorts that were reported since the last call.
+    pub fn take_cohorts(&self) -> Vec<CohortTraffic> {
+        std::mem::take(&mut self.inner().cohorts)
     }
 
     /// Returns the engine metrics of those replicas for which they are recent.

@@ -1,7 +1,7 @@
 //! Reports requests, tokens and engine load to the coordinator every second.
 
 use crate::coordinator::CallError;
-use crate::core::{TrafficCounters, merge};
+use crate::core::{TrafficCounters, cohort_report, merge};
 use crate::metrics;
 use crate::state::Shared;
 use platform_proto::http::{TrafficReport, VersionTraffic};
@@ -62,7 +62,8 @@ impl Reporter {
             &mut self.unreported,
             counts.iter().map(TrafficCounters::to_report),
         );
-        let usage = shared.usage().take_report(stopping);
+        let mut usage = shared.usage().take_report(stopping);
+        usage.cohorts = cohort_report(&counts);
         metrics::publish_usage(&usage);
         let Some(routes) = oldest_table else {
             return;
@@ -79,6 +80,7 @@ impl Reporter {
         match shared.coordinator.report(&report).await {
             Ok(receipt) => {
                 self.accepts_usage = Some(receipt.accepts_usage);
+                shared.sso_console_url.send_replace(receipt.console_url);
                 for spent in &receipt.spent_elsewhere {
                     shared.charge_tokens(&spent.caller, spent.counts.total());
                 }

@@ -1,11 +1,16 @@
 //! Header forwarding. Hop-by-hop headers and the client's credentials are stripped.
 
-use super::browser::{Site, strip_reserved_cookies};
+use super::browser::{Site, cookies, strip_reserved_cookies};
+use super::caller::Caller;
 use bytes::Bytes;
 use http::Uri;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+/// The header in which Anthropic's clients send their token.
+pub const API_KEY: HeaderName = HeaderName::from_static("x-api-key");
+const CALLER_USER: HeaderName = HeaderName::from_static("x-platform-user");
+const CALLER_TENANT: HeaderName = HeaderName::from_static("x-platform-tenant");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -59,6 +64,32 @@ pub fn from_http2(headers: &mut HeaderMap, uri: &Uri) {
     }
 }
 
+/// Makes `x-api-key` the bearer token of a request without another credential. Otherwise that header is the app's own.
+pub fn api_key_to_bearer(headers: &mut HeaderMap, site: Site) {
+    if !headers.contains_key(header::AUTHORIZATION)
+        && cookies(headers, site.cookie()).next().is_none()
+        && let Some(key) = headers.remove(API_KEY)
+        && let Ok(bearer) = HeaderValue::from_bytes(&[b"Bearer ", key.as_bytes()].concat())
+    {
+        headers.insert(header::AUTHORIZATION, bearer);
+    }
+}
+
+/// Adds the caller's name and tenant to the result of [`upstream_headers`].
+pub fn name_caller(upstream: &mut HeaderMap, caller: &Caller) {
+    let [user, tenant] = caller.header_values.clone();
+    upstream.insert(CALLER_USER, user);
+    upstream.insert(CALLER_TENANT, tenant);
+}
+
+/// Accepts any separators, because WSGI and CGI servers read `x_platform_user` as `x-platform-user`.
+fn is_caller_header(name: &HeaderName) -> bool {
+    let name = name.as_str();
+    name.get(2..10) == Some("platform")
+        && name.starts_with('x')
+        && matches!(name.get(11..), Some("user" | "tenant"))
+}
+
 fn is_hop_by_hop(name: &HeaderName) -> bool {
     matches!(
         *name,
@@ -75,12 +106,13 @@ fn is_hop_by_hop(name: &HeaderName) -> bool {
 
 /// Builds the headers to send to a replica. The original map is left intact for retries.
 pub fn upstream_headers(incoming: &HeaderMap, origin: &Origin, id: HeaderValue) -> HeaderMap {
-    let mut headers = HeaderMap::with_capacity(incoming.len() + 4);
+    let mut headers = HeaderMap::with_capacity(incoming.len() + 6);
     for (name, value) in incoming {
         // Strip the platform token, because models are untrusted code, and `expect`, which the gateway handles.
         let is_stripped = is_hop_by_hop(name)
             || *name == header::AUTHORIZATION
             || *name == header::EXPECT
+            || is_caller_header(name)
             || *name == FORWARDED_PROTO
             || *name == FORWARDED_HOST;
         if !is_stripped {

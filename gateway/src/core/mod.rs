@@ -5,6 +5,7 @@
 
 mod activity;
 pub mod browser;
+mod caller;
 pub mod cors;
 mod headers;
 mod health;
@@ -22,9 +23,10 @@ mod usage;
 pub mod web_app;
 
 pub use activity::{Activity, Mark};
+pub use caller::Caller;
 pub use headers::{
-    Origin, REQUEST_ID, from_http2, numbered_request_id, request_id, strip_hop_by_hop,
-    upstream_headers,
+    API_KEY, Origin, REQUEST_ID, api_key_to_bearer, from_http2, name_caller, numbered_request_id,
+    request_id, strip_hop_by_hop, upstream_headers,
 };
 pub use health::Outcome;
 pub use options::RouteOptions;
@@ -32,8 +34,8 @@ pub use path::RequestTarget;
 pub use rate_limit::RateLimiter;
 pub use retry::{Failure, is_retryable};
 pub use routing::{Completion, RetryState, RouteError, Routing, Selection, Ticket};
-pub use token_cache::{Caller, TokenCache, TokenHash, TokenStatus, Validation};
-pub use traffic::{TrafficCounters, merge};
+pub use token_cache::{TokenCache, TokenHash, TokenStatus, Validation};
+pub use traffic::{TrafficCounters, cohort_report, merge};
 pub use usage::Usage;
 
 const SECOND_US: u64 = 1_000_000;

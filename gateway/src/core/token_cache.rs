@@ -1,6 +1,7 @@
 //! A short-lived cache of token validation results, keyed by token hash.
 
 use super::SECOND_US;
+use super::caller::Caller;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -19,15 +20,6 @@ const MAX_ENTRIES: usize = 10_000;
 
 /// BLAKE3 hash of a token. The token itself is never cached.
 pub type TokenHash = [u8; 32];
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Caller {
-    /// Whether the role is `member` or above, as a workspace requires.
-    pub may_run_code: bool,
-    /// Tenant whose rate limit applies.
-    pub tenant: String,
-    pub user: String,
-}
 
 /// The result of validating a token with the coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -141,11 +133,7 @@ mod tests {
     const UNKNOWN_TOKEN: TokenHash = [2; 32];
 
     fn ana() -> Arc<Caller> {
-        Arc::new(Caller {
-            may_run_code: true,
-            user: "ana".to_owned(),
-            tenant: "research".to_owned(),
-        })
+        Arc::new(Caller::new("research".to_owned(), "ana".to_owned(), None))
     }
 
     fn valid(needs_refresh: bool) -> TokenStatus {

@@ -1,8 +1,11 @@
 //! Counts requests, statuses and latencies per model version, for the reports to the coordinator.
 
-use platform_proto::http::{VersionTraffic, latency_bucket};
+use platform_proto::http::{Cohort, CohortTraffic, VersionTraffic, latency_bucket};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// Keeps a report below the coordinator's size limit.
+const MAX_REPORTED_COHORTS: usize = 2_000;
 
 /// One version's traffic since the last report.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,6 +21,8 @@ pub struct TrafficCounters {
     pub in_flight: u64,
     /// How many of `in_flight` are open WebSockets or event streams of a service.
     pub streams: u64,
+    /// Accepted and rejected requests, while the model has a canary.
+    cohorts: BTreeMap<Cohort, (u64, u64)>,
 }
 
 impl TrafficCounters {
@@ -30,6 +35,7 @@ impl TrafficCounters {
             probes: 0,
             in_flight: 0,
             streams: 0,
+            cohorts: BTreeMap::new(),
         }
     }
 
@@ -40,6 +46,12 @@ impl TrafficCounters {
             .entry(latency_bucket(latency_us))
             .or_default() += 1;
         self.probes += u64::from(is_probe);
+    }
+
+    pub(super) fn record_cohort(&mut self, cohort: Cohort, status: u16) {
+        let (accepted, rejected) = self.cohorts.entry(cohort).or_default();
+        *accepted += u64::from(status < 400);
+        *rejected += u64::from((400..500).contains(&status));
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -59,6 +71,25 @@ impl TrafficCounters {
             latencies: self.latencies.clone(),
         }
     }
+}
+
+/// Returns the cohorts to report. Of too many, it selects the same ones for all versions, so that none is favoured.
+pub fn cohort_report(counts: &[TrafficCounters]) -> Vec<CohortTraffic> {
+    let mut report = Vec::new();
+    for counters in counts {
+        for (&cohort, &(accepted, rejected)) in &counters.cohorts {
+            report.push(CohortTraffic {
+                model: counters.model.to_string(),
+                version: counters.version,
+                cohort,
+                accepted,
+                rejected,
+            });
+        }
+    }
+    report.sort_by_key(|traffic| (traffic.cohort.route ^ traffic.cohort.caller, traffic.cohort));
+    report.truncate(MAX_REPORTED_COHORTS);
+    report
 }
 
 /// Merges newer counts into those not yet reported to the coordinator.

@@ -12,6 +12,8 @@ use std::mem::take;
 const MAX_REPORTED_CALLERS: usize = 1_000;
 /// The duration of a shorter answer mostly depends on its prompt.
 const MIN_TIMED_TOKENS: u64 = 16;
+/// Time per token that is assumed until a deployment has completed an answer.
+const DEFAULT_TOKEN_US: u64 = 50_000;
 
 /// What the gateway has measured of language models.
 #[derive(Debug, Default)]
@@ -21,6 +23,8 @@ pub struct Usage {
     spent: BTreeMap<ModelCaller, TokenCounts>,
     speeds: BTreeMap<(String, u64), BTreeMap<u32, u64>>,
     engines: BTreeMap<String, EngineLoad>,
+    /// Moving average of the time per generated token, by deployment.
+    token_us: BTreeMap<String, u64>,
 }
 
 #[derive(Debug, Default)]
@@ -56,10 +60,27 @@ impl Usage {
         elapsed_us: u64,
     ) {
         if counts.completion_tokens >= MIN_TIMED_TOKENS && counts.estimated_requests == 0 {
-            let bucket = latency_bucket(elapsed_us / counts.completion_tokens);
+            let token_us = elapsed_us / counts.completion_tokens;
+            if let Some(average) = self.token_us.get_mut(model) {
+                *average = (*average * 7 + token_us) / 8;
+            } else {
+                self.token_us.insert(model.to_owned(), token_us);
+            }
+
+            let bucket = latency_bucket(token_us);
             let histogram = self.speeds.entry((model.to_owned(), version)).or_default();
             *histogram.entry(bucket).or_default() += 1;
         }
+    }
+
+    /// Estimates how many tokens a deployment generates for one answer in `elapsed_us`.
+    pub fn generated_in(&self, model: &str, elapsed_us: u64) -> u64 {
+        let token_us = self
+            .token_us
+            .get(model)
+            .copied()
+            .unwrap_or(DEFAULT_TOKEN_US);
+        elapsed_us / token_us.max(1)
     }
 
     /// Records the latest metrics of a replica's engine.
@@ -81,6 +102,7 @@ impl Usage {
             spent: take(&mut self.spent).into_iter().map(Into::into).collect(),
             tokens: self.unconfirmed(MAX_REPORTED_CALLERS),
             stopping,
+            cohorts: Vec::new(),
         }
     }
 

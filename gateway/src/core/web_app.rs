@@ -2,10 +2,42 @@
 
 use super::path::RequestTarget;
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
+use std::collections::VecDeque;
 
 const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
 /// Names the replica that has a browser's session. Streamlit and Gradio keep sessions in memory.
 const REPLICA_COOKIE: &str = "platform-replica";
+/// The routes of Gradio's HTTP API, since version 5 and in version 4. A job's result is on the replica that got the job.
+const JOB_ROUTES: [&str; 2] = ["/gradio_api/", "/call/"];
+const MAX_AMBIGUOUS_REDIRECTS: usize = 256;
+const MAX_REDIRECT_BYTES: usize = 2_048;
+
+/// The targets of recent redirects that began with the app's own name.
+///
+/// If an app named `api` redirects to `/api/users`, it has either added its prefix to `/users` or means its own route
+/// `/api/users`. The gateway assumes the first, and redirects once more if that ends in a 404.
+#[derive(Debug, Default)]
+pub struct AmbiguousRedirects(VecDeque<String>);
+
+impl AmbiguousRedirects {
+    pub fn record(&mut self, path: String) {
+        self.0.truncate(MAX_AMBIGUOUS_REDIRECTS - 1);
+        self.0.push_front(path);
+    }
+
+    /// Forgets one redirect to `path`, and returns whether there was one.
+    pub fn take(&mut self, path: &str) -> bool {
+        let position = self.0.iter().position(|target| target == path);
+        position
+            .and_then(|position| self.0.remove(position))
+            .is_some()
+    }
+}
+
+/// Returns whether a caller's requests to this route must reach one replica even without a cookie.
+pub fn is_job_route(path: &str) -> bool {
+    JOB_ROUTES.iter().any(|route| path.starts_with(route))
+}
 
 /// The place where a client sees a web app.
 #[derive(Debug)]
@@ -57,7 +89,9 @@ impl<'a> Mount<'a> {
     pub fn rewrite_response(&self, response: &mut HeaderMap) {
         for (name, value) in response {
             let rewritten = match (name, value.to_str()) {
-                (&header::LOCATION, Ok(location)) => self.location(location),
+                (&header::LOCATION, Ok(location)) => {
+                    self.local_path(location).map(|path| self.path(path))
+                }
                 (&header::SET_COOKIE, Ok(cookie)) => self.cookie(cookie),
                 _ => None,
             };
@@ -65,6 +99,20 @@ impl<'a> Mount<'a> {
                 *value = rewritten;
             }
         }
+    }
+
+    /// Returns the path that the client will request, if a response that is not yet rewritten is an ambiguous redirect.
+    pub fn ambiguous_redirect(&self, response: &HeaderMap) -> Option<String> {
+        let location = self.local_path(text(response, &header::LOCATION))?;
+        let path = location.split(['?', '#']).next()?;
+        (path.split('/').nth(1) == Some(self.name) && path.len() <= MAX_REDIRECT_BYTES)
+            .then(|| self.path(path))
+    }
+
+    /// Returns the location of the app's own route `/NAME/REST`.
+    pub fn own_route(&self, rest: &str, query: Option<&str>) -> Option<HeaderValue> {
+        let query = query.map(|query| format!("?{query}")).unwrap_or_default();
+        HeaderValue::try_from(format!("{}/{}{rest}{query}", self.prefix, self.name)).ok()
     }
 
     /// Makes a browser return to `replica`. API clients get no cookie, so that their requests are still balanced.
@@ -89,14 +137,14 @@ impl<'a> Mount<'a> {
     }
 
     /// Returns `None` for a relative path or another host. The result has no scheme, which the app may have got wrong.
-    fn location(&self, location: &str) -> Option<String> {
+    fn local_path<'l>(&self, location: &'l str) -> Option<&'l str> {
         let mut schemes = ["http://", "https://", "//"].into_iter();
         let Some(url) = schemes.find_map(|scheme| location.strip_prefix(scheme)) else {
-            return location.starts_with('/').then(|| self.path(location));
+            return location.starts_with('/').then_some(location);
         };
         let (host, path) = url.split_at(url.find(['/', '?', '#']).unwrap_or(url.len()));
         host.eq_ignore_ascii_case(text(self.request, &header::HOST))
-            .then(|| self.path(path))
+            .then_some(path)
     }
 
     fn cookie(&self, cookie: &str) -> Option<String> {

@@ -2,8 +2,8 @@
 
 use super::meter::{Admission, Meter};
 use super::{errors, models};
-use crate::core::llm::{Hidden, InferenceRequest, Prefix};
-use crate::core::{Caller, RequestTarget, Ticket};
+use crate::core::llm::{Estimate, Hidden, InferenceRequest, Prefix, Task};
+use crate::core::{API_KEY, Caller, RequestTarget, RouteError, Ticket};
 use crate::rejection::Rejection;
 use crate::state::Shared;
 use crate::upstream::request_body::RequestBody;
@@ -30,19 +30,31 @@ impl Call {
         caller: &Caller,
         named: Option<RequestTarget<'_>>,
         path: &'static str,
+        headers: &HeaderMap,
         text: Bytes,
     ) -> Result<Self, Rejection> {
-        let request = InferenceRequest::parse(path, &text);
+        let request = if Task::of(path) == Some(Task::Transcribe) {
+            let content_type = headers
+                .get(header::CONTENT_TYPE)
+                .and_then(|value| value.to_str().ok());
+            InferenceRequest::parse_form(path, content_type.unwrap_or_default(), &text)
+        } else {
+            InferenceRequest::parse(path, &text)
+        };
         let parsed = request.as_ref().ok();
         let (deployment, version) = match (
             parsed.and_then(|parsed| parsed.model.as_deref()),
             named,
             &request,
         ) {
-            (Some(id), ..) => models::resolve(shared, id, named.map(|named| named.model)).await?,
+            (Some(id), ..) => {
+                models::resolve(shared, caller, id, named.map(|named| named.model)).await?
+            }
             (None, Some(named), _) => (named.model.to_owned(), None),
             (None, None, Ok(_)) => {
-                return Err(errors::missing_model(&models::list(shared, None).await));
+                return Err(errors::missing_model(
+                    &models::list(shared, caller, None).await,
+                ));
             }
             (None, None, Err(message)) => return Err(errors::invalid(message)),
         };
@@ -54,8 +66,14 @@ impl Call {
             }
             (in_url, in_body) => in_url.or(in_body),
         };
-        if named.is_none() && shared.llm.catalog().entry(&deployment, version).is_none() {
-            let served = models::list(shared, Some(&deployment)).await;
+        if named.is_none()
+            && shared
+                .llm
+                .catalog()
+                .entry(&deployment, version, caller)
+                .is_none()
+        {
+            let served = models::list(shared, caller, Some(&deployment)).await;
             return Err(match version {
                 Some(version) => errors::unknown_model(&format!("{deployment}@{version}"), &served),
                 None => errors::not_in_production(&deployment, &served),
@@ -64,24 +82,37 @@ impl Call {
         if parsed.is_some_and(InferenceRequest::embeds_token_ids) {
             return Err(errors::token_ids());
         }
-        let caller = ModelCaller {
+        let payer = ModelCaller {
             model: deployment.clone(),
             tenant: caller.tenant.clone(),
             user: caller.user.clone(),
         };
-        let prompt = parsed.map_or(
-            text.len() as u64 / 2,
-            InferenceRequest::estimated_prompt_tokens,
-        );
-        let output = parsed.map_or(0, InferenceRequest::reserved_output_tokens);
-        let admission = Arc::new(Admission::new(shared, caller, prompt, output)?);
+        let by_size = Estimate {
+            prompt: text.len() as u64 / 2,
+            ..Estimate::default()
+        };
+        let estimate = parsed.map_or(by_size, InferenceRequest::estimate);
+        let admission = Admission::new(shared, payer, estimate).map_err(|over_limit| {
+            // A limit must not reveal a deployment that the caller may not see.
+            let routing = shared.routing();
+            match named {
+                Some(named) if !routing.serves(named.model, None, Some(caller)) => {
+                    Rejection::no_route(
+                        &named,
+                        &RouteError::NoModel(routing.names(Some(caller))),
+                        false,
+                    )
+                }
+                _ => over_limit,
+            }
+        })?;
         Ok(Self {
             deployment,
             version,
             path,
             text,
             request,
-            admission,
+            admission: Arc::new(admission),
         })
     }
 
@@ -121,7 +152,9 @@ impl Call {
         headers.remove(header::CONTENT_LENGTH);
         // Tokens cannot be counted in a compressed response.
         headers.remove(header::ACCEPT_ENCODING);
-        if self.request.is_ok() {
+        // Anthropic's clients may send the platform token here too.
+        headers.remove(API_KEY);
+        if self.request.as_ref().is_ok_and(InferenceRequest::is_json) {
             headers.insert(
                 header::CONTENT_TYPE,
                 HeaderValue::from_static("application/json"),

@@ -1,6 +1,6 @@
 //! The rejections of requests to language models.
 
-use crate::core::llm::{CatalogEntry, INFERENCE_PATHS, LimitExceeded};
+use crate::core::llm::{CatalogEntry, INFERENCE_ROUTES, LimitExceeded};
 use crate::rejection::{Rejection, truncate};
 use http::{Method, StatusCode};
 use platform_spec::ModelCaller;
@@ -8,6 +8,8 @@ use platform_spec::ModelCaller;
 const MAX_LISTED: usize = 20;
 
 pub fn unlisted_route(method: &Method, path: &str) -> Rejection {
+    let paths = INFERENCE_ROUTES.iter().map(|(path, _)| *path);
+    let paths: Vec<&str> = paths.filter(|path| path.starts_with("/v1/")).collect();
     let message = format!(
         "{} {} is not served for language models",
         truncate(method.as_str()),
@@ -15,10 +17,7 @@ pub fn unlisted_route(method: &Method, path: &str) -> Rejection {
     );
     Rejection::new(StatusCode::NOT_FOUND, "not-found", message)
         .openai_code("unknown_url")
-        .allowed(format!(
-            "POST {}; GET /v1/models",
-            INFERENCE_PATHS.join(", ")
-        ))
+        .allowed(format!("POST {}; GET /v1/models", paths.join(", ")))
 }
 
 pub fn invalid(message: &str) -> Rejection {

@@ -2,20 +2,20 @@
 
 use super::errors;
 use crate::core::Ticket;
-use crate::core::llm::{Hidden, Reservation, TokenCounter};
+use crate::core::llm::{Estimate, Hidden, Reservation, TokenCounter};
 use crate::rejection::Rejection;
 use crate::state::Shared;
 use bytes::Bytes;
 use http::{Response, header};
 use hyper::body::Frame;
-use platform_spec::ModelCaller;
+use platform_spec::{ModelCaller, TokenCounts};
 use std::sync::Arc;
 
 /// A request that is within its caller's limits. Its tokens stay reserved until this is dropped.
 pub struct Admission {
     shared: Arc<Shared>,
     caller: ModelCaller,
-    estimated_prompt: u64,
+    estimate: Estimate,
     reservation: Reservation,
 }
 
@@ -23,19 +23,18 @@ impl Admission {
     pub fn new(
         shared: &Arc<Shared>,
         caller: ModelCaller,
-        estimated_prompt: u64,
-        output: u64,
+        estimate: Estimate,
     ) -> Result<Self, Rejection> {
-        let reserved =
-            shared
-                .llm
-                .limiter()
-                .reserve(&caller, estimated_prompt + output, shared.now_us());
+        let reserved = shared.llm.limiter().reserve(
+            &caller,
+            estimate.prompt + estimate.reserved_output,
+            shared.now_us(),
+        );
         Ok(Self {
             reservation: reserved.map_err(|limit| errors::limit_exceeded(&caller, limit))?,
             shared: Arc::clone(shared),
             caller,
-            estimated_prompt,
+            estimate,
         })
     }
 }
@@ -64,8 +63,9 @@ enum Format {
 impl Meter {
     pub fn new(admission: Arc<Admission>, ticket: &Ticket, hidden: Hidden) -> Self {
         Self {
+            counter: TokenCounter::new(ticket.engine, hidden)
+                .with_choices(admission.estimate.choices),
             admission,
-            counter: TokenCounter::new(ticket.engine, hidden),
             format: None,
             has_body: false,
         }
@@ -106,20 +106,32 @@ impl Meter {
         self.has_body = true;
     }
 
-    /// Records the tokens. An attempt that fails before any output is free, but one that the client abandons is not.
-    pub fn finish(&self, ticket: &Ticket, has_failed: bool) {
-        if has_failed && !self.has_body {
+    /// Records the tokens. An attempt that fails before any output is free, unless it `was_cut_off` by the client or by the
+    /// time limit while the engine worked on it.
+    pub fn finish(&self, ticket: &Ticket, was_cut_off: bool) {
+        if !was_cut_off && !self.has_body {
             return;
         }
         let Admission {
             shared,
             caller,
-            estimated_prompt,
+            estimate,
             ..
         } = &*self.admission;
-        let counts = self.counter.counts(*estimated_prompt);
-        shared.charge_tokens(caller, counts.total());
         let elapsed_us = shared.now_us().saturating_sub(ticket.started_us);
+
+        let mut counts = self.counter.counts(estimate.prompt);
+        if estimate.is_free {
+            counts = TokenCounts {
+                requests: 1,
+                ..TokenCounts::default()
+            };
+        } else if !self.has_body {
+            let generated = shared.usage().generated_in(&caller.model, elapsed_us);
+            counts.completion_tokens =
+                generated.min(estimate.max_unseen_output) * estimate.choices.max(1);
+        }
+        shared.charge_tokens(caller, counts.total());
         shared.record_tokens(caller.clone(), ticket.version, counts, elapsed_us);
     }
 }

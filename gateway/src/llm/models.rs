@@ -2,6 +2,7 @@
 
 use super::errors;
 use super::scrape::fetch;
+use crate::core::Caller;
 use crate::core::llm::{CatalogEntry, ResolveError};
 use crate::rejection::Rejection;
 use crate::state::Shared;
@@ -16,31 +17,35 @@ const MAX_CONCURRENT_QUERIES: usize = 32;
 /// Resolves a value of the `model` field to a deployment and perhaps its version.
 pub async fn resolve(
     shared: &Arc<Shared>,
+    caller: &Caller,
     id: &str,
     only: Option<&str>,
 ) -> Result<(String, Option<u64>), Rejection> {
     let catalog = shared.llm.catalog();
-    match catalog.resolve(id, only) {
+    match catalog.resolve(id, only, caller) {
         Ok((name, version)) => Ok((name.to_owned(), version)),
         Err(ResolveError::Ambiguous(names)) => Err(errors::ambiguous_model(id, &names)),
-        Err(ResolveError::Unknown) => Err(errors::unknown_model(id, &list(shared, only).await)),
+        Err(ResolveError::Unknown) => {
+            Err(errors::unknown_model(id, &list(shared, caller, only).await))
+        }
     }
 }
 
 /// Returns the response to `/v1/models`, or to `/v1/models/ID`.
 pub async fn describe(
     shared: &Arc<Shared>,
+    caller: &Caller,
     id: Option<&str>,
     only: Option<&str>,
 ) -> Result<Value, Rejection> {
     let object = |entry: &CatalogEntry| json!({"id": entry.id, "object": "model", "created": 0, "owned_by": entry.tenant});
-    let listed = list(shared, only).await;
+    let listed = list(shared, caller, only).await;
     let Some(id) = id else {
         return Ok(json!({"object": "list", "data": Vec::from_iter(listed.iter().map(object))}));
     };
     let id = percent_encoding::percent_decode_str(id).decode_utf8_lossy();
-    let (name, version) = resolve(shared, &id, only).await?;
-    let entry = shared.llm.catalog().entry(&name, version);
+    let (name, version) = resolve(shared, caller, &id, only).await?;
+    let entry = shared.llm.catalog().entry(&name, version, caller);
     let entry = entry.filter(|_| listed.iter().any(|entry| entry.deployment == name));
     entry
         .as_ref()
@@ -49,8 +54,8 @@ pub async fn describe(
 }
 
 /// Returns the models that generate or embed text, in the order of their ids.
-pub async fn list(shared: &Arc<Shared>, only: Option<&str>) -> Vec<CatalogEntry> {
-    let entries: Vec<CatalogEntry> = shared.llm.catalog().entries().collect();
+pub async fn list(shared: &Arc<Shared>, caller: &Caller, only: Option<&str>) -> Vec<CatalogEntry> {
+    let entries: Vec<CatalogEntry> = shared.llm.catalog().entries(caller).collect();
     let (mut listed, mut queries) = (Vec::new(), JoinSet::new());
     for entry in entries {
         if only.is_some_and(|only| only != entry.deployment) {

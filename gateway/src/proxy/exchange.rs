@@ -4,10 +4,10 @@ use super::in_flight::InFlightRequest;
 use super::probes;
 use super::response_body::{NO_TIMEOUT, ResponseBody};
 use super::websocket::{self, Tunnel};
-use crate::core::web_app::{Mount, is_event_stream};
+use crate::core::web_app::{Mount, is_event_stream, is_job_route};
 use crate::core::{
-    Failure, Origin, RequestTarget, RetryState, RouteError, RouteOptions, Selection, Ticket,
-    is_retryable, strip_hop_by_hop, upstream_headers,
+    Caller, Failure, Origin, RequestTarget, RetryState, RouteError, RouteOptions, Selection,
+    Ticket, is_retryable, name_caller, strip_hop_by_hop, upstream_headers,
 };
 use crate::llm::call::Call;
 use crate::llm::errors::unlisted_route;
@@ -53,6 +53,7 @@ pub async fn read_body(body: Incoming, max_bytes: u64) -> Result<RequestBody, Re
 pub struct Exchange<'a> {
     shared: &'a Arc<Shared>,
     origin: &'a Origin,
+    caller: &'a Caller,
     parts: &'a Parts,
     id: &'a HeaderValue,
     target: RequestTarget<'a>,
@@ -70,6 +71,7 @@ impl<'a> Exchange<'a> {
     pub fn new(
         shared: &'a Arc<Shared>,
         origin: &'a Origin,
+        caller: &'a Caller,
         parts: &'a Parts,
         id: &'a HeaderValue,
         target: RequestTarget<'a>,
@@ -82,6 +84,7 @@ impl<'a> Exchange<'a> {
         Ok(Self {
             shared,
             origin,
+            caller,
             parts,
             id,
             target,
@@ -141,11 +144,12 @@ impl<'a> Exchange<'a> {
     pub async fn forward(
         &self,
         mut body: RequestBody,
-        mut tried: RetryState,
     ) -> Result<Response<ResponseBody>, Rejection> {
+        let prefix = self.call.map(Call::prefix).unwrap_or_default();
+        let mut tried = RetryState::new(self.caller, self.parts.method.as_str(), prefix);
         if self.upgrade.is_none()
             && let Some(copy) = body.try_clone()
-            && let Some(selection) = self.shared.shadow(&self.target)
+            && let Some(selection) = self.shared.shadow(&self.target, self.caller)
         {
             self.mirror(copy, selection);
         }
@@ -281,6 +285,29 @@ impl<'a> Exchange<'a> {
             && (self.mount.is_none() || self.parts.method.is_safe() || headers.contains_key(UNDELIVERED_HEADER))
     }
 
+    /// Moves a web app's redirects and cookies below its prefix, and corrects an ambiguous redirect that led nowhere.
+    fn rewrite_response(&self, mount: &Mount<'_>, response: &mut Response<Incoming>) {
+        if response.status().is_redirection()
+            && let Some(path) = mount.ambiguous_redirect(response.headers())
+        {
+            self.shared.ambiguous_redirects().record(path);
+        }
+        mount.rewrite_response(response.headers_mut());
+
+        if response.status() == StatusCode::NOT_FOUND
+            && self
+                .shared
+                .ambiguous_redirects()
+                .take(self.parts.uri.path())
+            && let Some(location) = mount.own_route(self.target.rest, self.parts.uri.query())
+        {
+            *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
+            // Drops the replica's reason phrase.
+            response.extensions_mut().clear();
+            response.headers_mut().insert(header::LOCATION, location);
+        }
+    }
+
     /// Builds the client's response. Returns `in_flight` as the error if the replica disconnected before the body.
     async fn respond(
         &self,
@@ -291,8 +318,8 @@ impl<'a> Exchange<'a> {
     ) -> Result<Response<ResponseBody>, InFlightRequest> {
         let is_upgrade = upstream.response.status() == StatusCode::SWITCHING_PROTOCOLS;
         if let Some(mount) = &self.mount {
+            self.rewrite_response(mount, &mut upstream.response);
             let headers = upstream.response.headers_mut();
-            mount.rewrite_response(headers);
             let replica = self.shared.routing().replica_id(in_flight.ticket());
             if let Some(replica) = replica {
                 mount.stick_to(&replica, headers);
@@ -344,7 +371,7 @@ impl<'a> Exchange<'a> {
     /// Selects a replica, waiting if none is ready yet.
     async fn choose(
         &self,
-        tried: &mut RetryState,
+        tried: &mut RetryState<'_>,
     ) -> Result<Selection<Arc<ConnectionPool>>, RouteError> {
         let shared = self.shared;
         if let Some(replica) = self.mount.as_ref().and_then(Mount::session)
@@ -352,6 +379,15 @@ impl<'a> Exchange<'a> {
                 shared
                     .routing()
                     .choose_replica(&self.target, replica, tried, shared.now_us())
+        {
+            return Ok(selection);
+        }
+        if self.mount.is_some()
+            && is_job_route(self.target.rest)
+            && let Some(selection) =
+                shared
+                    .routing()
+                    .choose_by_caller(&self.target, tried, shared.now_us())
         {
             return Ok(selection);
         }
@@ -368,7 +404,9 @@ impl<'a> Exchange<'a> {
             return chosen;
         };
         let mut tables = shared.tables.subscribe();
-        let sleeping = shared.routing().sleeping_version(&self.target);
+        let sleeping = shared
+            .routing()
+            .sleeping_version(&self.target, Some(self.caller));
         let target = RequestTarget {
             version: self.target.version.or(sleeping),
             ..self.target
@@ -404,6 +442,9 @@ impl<'a> Exchange<'a> {
         }
         if let Some(call) = self.call {
             call.rewrite_headers(request.headers_mut());
+        }
+        if self.mount.is_some() || self.call.is_some() {
+            name_caller(request.headers_mut(), self.caller);
         }
         if self.upgrade.is_some() {
             websocket::add_headers(request.headers_mut());

@@ -6,9 +6,10 @@ use super::openai;
 use super::response_body::ResponseBody;
 use super::{links, workspaces};
 use crate::core::browser::{Site, confine_response, link_code, wants_page};
+use crate::core::llm::is_anthropic_route;
 use crate::core::web_app::canonical_path;
 use crate::core::{
-    Caller, Origin, REQUEST_ID, RequestTarget, RetryState, RouteError, RouteOptions, cors,
+    Caller, Origin, REQUEST_ID, RequestTarget, RouteError, RouteOptions, api_key_to_bearer, cors,
     from_http2, request_id,
 };
 use crate::rejection::Rejection;
@@ -17,13 +18,14 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::Incoming;
+use platform_spec::is_name;
 use platform_transport::PreAuthGuard;
 use std::sync::Arc;
 
 /// Maximum number of request headers. Matches hyper's default limit for HTTP/1.1.
 const MAX_HEADERS: usize = 100;
 
-/// A request's path, as one routing table reads it.
+/// A request's path, as one routing table reads it for one caller. Versions that the caller may not call do not exist.
 struct Route<'a> {
     generation: u64,
     target: RequestTarget<'a>,
@@ -31,10 +33,10 @@ struct Route<'a> {
 }
 
 impl<'a> Route<'a> {
-    fn resolve(shared: &Shared, path: &'a str) -> Self {
+    fn resolve(shared: &Shared, path: &'a str, caller: Option<&Caller>) -> Self {
         // Read first, so that a table that arrives in between makes the route outdated.
         let generation = shared.generation();
-        let (target, options) = shared.resolve(path);
+        let (target, options) = shared.resolve(path, caller);
         Self {
             generation,
             target,
@@ -42,6 +44,9 @@ impl<'a> Route<'a> {
         }
     }
 }
+
+/// The result of authentication.
+type Authenticated = Result<(Credential, Arc<Caller>), Rejection>;
 
 pub async fn handle(
     shared: &Arc<Shared>,
@@ -55,30 +60,60 @@ pub async fn handle(
     if is_http2 {
         from_http2(&mut parts.headers, &parts.uri);
     }
-    let route = Route::resolve(shared, parts.uri.path());
+    api_key_to_bearer(&mut parts.headers, origin.site);
+
+    // Authenticate first, because even a redirect or the format of an error could reveal a restricted deployment.
+    let is_health_check = parts.uri.path() == "/healthz" && parts.method == Method::GET;
+    let authenticated = if is_health_check {
+        Err(Rejection::unauthenticated(false))
+    } else {
+        identify(shared, origin.site, &parts).await
+    };
+    let caller = authenticated.as_ref().ok().map(|(_, caller)| &**caller);
+    if caller.is_some() {
+        auth_guard.mark_authenticated();
+    }
+    let route = Route::resolve(shared, parts.uri.path(), caller);
     let target = route.target;
     let options = route
         .options
         .as_deref()
         .filter(|_| origin.site == Site::Deployments);
     let is_web_app = options.is_some_and(|options| options.is_web_app);
+    let may_be_restricted = caller.is_none()
+        && options.is_none()
+        && origin.site == Site::Deployments
+        && is_name(target.model)
+        && !shared.routing().serves(target.model, None, None);
+
     let result = match options {
-        _ if parts.uri.path() == "/healthz" && parts.method == Method::GET => Ok(health(shared)),
+        _ if is_health_check => Ok(health(shared)),
+        None if may_be_restricted && cors::is_preflight(&parts.method, &parts.headers) => {
+            Ok(open_preflight(&parts.headers))
+        }
         Some(options) if cors::is_preflight(&parts.method, &parts.headers) => {
             preflight(&options.cors_origins, &parts.headers)
         }
-        _ => match is_web_app
-            .then(|| canonical_path(&target, &parts.headers))
+        _ => match (is_web_app || may_be_restricted)
+            .then(|| {
+                canonical_path(
+                    &RequestTarget::parse_web_app(parts.uri.path()),
+                    &parts.headers,
+                )
+            })
             .flatten()
         {
             Some(path) => redirect(&path, &parts),
-            None => serve(shared, origin, auth_guard, &parts, &route, &id, body).await,
+            None => serve(shared, origin, authenticated, &parts, &route, &id, body).await,
         },
     };
     let mut response = result.unwrap_or_else(|rejection| {
         let response = match openai::handles(&parts.method, &target, options) {
+            true if is_anthropic_route(parts.uri.path()) => rejection.into_anthropic_response(),
             true => rejection.into_openai_response(),
-            false if wants_page(&parts.method, &parts.headers) => rejection.into_page(),
+            false if wants_page(&parts.method, &parts.headers) => {
+                rejection.into_page(sign_in_url(shared, origin.site, target.model))
+            }
             false => rejection.into_response(),
         };
         response.map(ResponseBody::Buffered)
@@ -98,6 +133,19 @@ pub async fn handle(
         *response.body_mut() = ResponseBody::Buffered(Bytes::new());
     }
     response
+}
+
+async fn identify(shared: &Arc<Shared>, site: Site, parts: &Parts) -> Authenticated {
+    let credential = Credential::of(shared, site, parts)?;
+    let caller = authenticate(shared, &credential).await?;
+    Ok((credential, caller))
+}
+
+/// Returns the console's page for an app. The visitor must choose Open there: apps share an origin, so a sign-in without a
+/// click would let one app's pages get sessions with all others.
+fn sign_in_url(shared: &Shared, site: Site, name: &str) -> Option<String> {
+    let console = shared.console_url()?;
+    (site == Site::Deployments && is_name(name)).then(|| format!("{console}/#/models/{name}"))
 }
 
 /// Serves `/healthz`, which fails before the first routing table and while draining.
@@ -126,6 +174,14 @@ fn preflight(origins: &[String], request: &HeaderMap) -> Result<Response<Respons
     ))
 }
 
+/// Passes the preflight for a restricted or unknown name, so that the two look alike. The request that follows needs a
+/// token, and only the deployment's own origins can read its response.
+fn open_preflight(request: &HeaderMap) -> Response<ResponseBody> {
+    let mut headers = cors::preflight_headers(request);
+    cors::apply(&["*".to_owned()], request, &mut headers);
+    empty_response(StatusCode::NO_CONTENT, headers)
+}
+
 /// Makes the client repeat its request at `path`.
 fn redirect(path: &str, parts: &Parts) -> Result<Response<ResponseBody>, Rejection> {
     let location = match parts.uri.query() {
@@ -144,11 +200,11 @@ fn empty_response(status: StatusCode, headers: HeaderMap) -> Response<ResponseBo
     response
 }
 
-/// Authenticates a request and forwards it.
+/// Redeems a link, or forwards an authenticated request.
 async fn serve(
     shared: &Arc<Shared>,
     origin: &Origin,
-    auth_guard: &PreAuthGuard,
+    authenticated: Authenticated,
     parts: &Parts,
     route: &Route<'_>,
     id: &HeaderValue,
@@ -164,9 +220,7 @@ async fn serve(
     if let Some(code) = link_code(&parts.method, &parts.uri) {
         return Box::pin(links::open(shared, origin.site, parts, code)).await;
     }
-    let credential = Credential::of(shared, origin.site, parts)?;
-    let caller = authenticate(shared, &credential).await?;
-    auth_guard.mark_authenticated();
+    let (credential, caller) = authenticated?;
     let mut response = match origin.site {
         Site::Deployments => {
             serve_deployment(shared, origin, &caller, parts, route, id, body).await?
@@ -198,11 +252,20 @@ async fn serve_deployment(
         let target = RequestTarget::parse(parts.uri.path());
         return Err(Rejection::no_route(&target, &RouteError::NoTable, false));
     }
+    // The first table, or a newer one, may arrive whenever the request waits.
+    let refresh = |route: &Route<'_>| {
+        (route.generation != shared.generation())
+            .then(|| Route::resolve(shared, parts.uri.path(), Some(caller)))
+    };
+    let max_bytes = {
+        let newer = refresh(route);
+        let route = newer.as_ref().unwrap_or(route);
+        shared.max_body_bytes(&route.target, route.options.as_deref())
+    };
+
     // Read the body before choosing a replica, so that a slow client does not occupy the replica.
-    let body = read_body(body, shared.config.max_body_bytes).await?;
-    // The first table, or a newer one, may have arrived while the request waited.
-    let newer =
-        (route.generation != shared.generation()).then(|| Route::resolve(shared, parts.uri.path()));
+    let body = read_body(body, max_bytes).await?;
+    let newer = refresh(route);
     let route = newer.as_ref().unwrap_or(route);
     let (target, options) = (route.target, route.options.as_deref());
     let mut response = if openai::handles(&parts.method, &target, options) {
@@ -212,9 +275,9 @@ async fn serve_deployment(
         ))
         .await?
     } else {
-        let target = server_metadata(shared, parts, target).unwrap_or(target);
-        let exchange = Exchange::new(shared, origin, parts, id, target, options)?;
-        exchange.forward(body, RetryState::default()).await?
+        let target = server_metadata(shared, caller, parts, target).unwrap_or(target);
+        let exchange = Exchange::new(shared, origin, caller, parts, id, target, options)?;
+        exchange.forward(body).await?
     };
     response.body_mut().hold_permit(permit);
     Ok(response)
@@ -223,6 +286,7 @@ async fn serve_deployment(
 /// Reads `GET /NAME/v2` as the Open Inference Protocol's server metadata, unless the model has a version 2.
 fn server_metadata<'a>(
     shared: &Shared,
+    caller: &Caller,
     parts: &Parts,
     target: RequestTarget<'a>,
 ) -> Option<RequestTarget<'a>> {
@@ -230,9 +294,11 @@ fn server_metadata<'a>(
         && target.rest.is_empty()
         && parts.method == Method::GET
         && parts.uri.path().ends_with("/v2");
-    (is_ambiguous && !shared.routing().serves(target.model, Some(2))).then_some(RequestTarget {
-        version: None,
-        rest: "/v2",
-        ..target
-    })
+    (is_ambiguous && !shared.routing().serves(target.model, Some(2), Some(caller))).then_some(
+        RequestTarget {
+            version: None,
+            rest: "/v2",
+            ..target
+        },
+    )
 }

@@ -110,11 +110,14 @@ impl Drop for InFlightRequest {
             self.completion.latency_us = self.elapsed_us();
         }
         if let Some(meter) = &self.meter {
-            let has_failed = !matches!(
-                self.completion.status,
-                Some(200..300 | CLIENT_CLOSED_REQUEST)
-            );
-            meter.finish(&self.ticket, has_failed);
+            let was_cut_off = match self.completion.status {
+                Some(200..300 | CLIENT_CLOSED_REQUEST) => true,
+                Some(504) => !self.has_head,
+                // An accepted stream that timed out or broke before its first event.
+                Some(502) => meter.changes_length(),
+                _ => false,
+            };
+            meter.finish(&self.ticket, was_cut_off);
         }
         let now_us = self.shared.now_us();
         self.shared

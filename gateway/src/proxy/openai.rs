@@ -2,13 +2,13 @@
 
 use super::exchange::{BODY_TIMEOUT, Exchange};
 use super::response_body::ResponseBody;
-use crate::core::llm::ApiRoute;
-use crate::core::{Caller, Origin, RequestTarget, RetryState, RouteOptions, cors};
+use crate::core::llm::{ApiRoute, engine_path, is_openai_text_route};
+use crate::core::{Caller, Origin, RequestTarget, RouteOptions, cors};
 use crate::llm::call::Call;
 use crate::llm::{errors, models};
 use crate::rejection::Rejection;
 use crate::state::Shared;
-use crate::upstream::request_body::RequestBody;
+use crate::upstream::request_body::{BodyError, RequestBody};
 use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, header};
@@ -24,10 +24,7 @@ pub fn handles(
 ) -> bool {
     match options {
         Some(options) if options.is_llm || options.is_web_app => options.is_llm,
-        _ => {
-            matches!(ApiRoute::parse(target.rest), Some(ApiRoute::Inference(_)))
-                && method == Method::POST
-        }
+        _ => is_openai_text_route(target.rest) && method == Method::POST,
     }
 }
 
@@ -44,7 +41,8 @@ pub async fn serve(
     let path = match (&parts.method, ApiRoute::parse(target.rest)) {
         (&Method::POST, Some(ApiRoute::Inference(path))) => path,
         (&Method::GET, Some(ApiRoute::Models(model))) => {
-            let json = models::describe(shared, model, named.map(|named| named.model)).await?;
+            let json =
+                models::describe(shared, caller, model, named.map(|named| named.model)).await?;
             let mut response = Response::new(ResponseBody::Buffered(json.to_string().into()));
             response.headers_mut().insert(
                 header::CONTENT_TYPE,
@@ -56,8 +54,14 @@ pub async fn serve(
     };
     let read = tokio::time::timeout(BODY_TIMEOUT, read_all(shared, body));
     let (text, _memory) = read.await.map_err(|_| Rejection::body_timeout())??;
-    let call = Call::admit(shared, caller, named, path, text).await?;
-    let options = shared.routing().options(&call.target());
+    let size = text.len() as u64;
+    let call = Call::admit(shared, caller, named, path, &parts.headers, text).await?;
+    let options = shared.routing().options(&call.target(), Some(caller));
+    let max_bytes = shared.max_body_bytes(&call.target(), options.as_deref());
+    if size > max_bytes {
+        return Err(Rejection::invalid_body(&BodyError::TooLarge(max_bytes)));
+    }
+
     // A preflight to `/v1` names no model, so it passes if any model allows the origin.
     let own_origins = options
         .as_ref()
@@ -70,12 +74,22 @@ pub async fn serve(
             page.to_str().unwrap_or_default(),
         ));
     }
-    let exchange = Exchange::new(shared, origin, parts, id, call.target(), options.as_deref())?;
-    let (unused, tried) = (
-        RequestBody::Buffered(Bytes::new()),
-        RetryState::with_prefix(call.prefix()),
-    );
-    exchange.with_call(&call).forward(unused, tried).await
+
+    let target = RequestTarget {
+        rest: engine_path(path, options.as_ref().and_then(|options| options.engine)),
+        ..call.target()
+    };
+    let exchange = Exchange::new(
+        shared,
+        origin,
+        caller,
+        parts,
+        id,
+        target,
+        options.as_deref(),
+    )?;
+    let unused = RequestBody::Buffered(Bytes::new());
+    exchange.with_call(&call).forward(unused).await
 }
 
 /// Reads the rest of a large body, because `model` may be its last field. The permit stands for its memory.

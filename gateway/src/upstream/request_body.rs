@@ -66,7 +66,11 @@ impl RequestBody {
             && (prefix.len().max(joined.len()) as u64) <= MAX_BUFFERED_BYTES
         {
             let Some(frame) = poll_fn(|context| next_frame(&mut incoming, context)).await else {
-                return Ok(Self::Buffered(buffered_bytes(prefix, joined)));
+                let body = buffered_bytes(prefix, joined);
+                if body.len() as u64 > max_bytes {
+                    return Err(BodyError::TooLarge(max_bytes));
+                }
+                return Ok(Self::Buffered(body));
             };
             let Ok(chunk) = frame?.into_data() else {
                 continue;

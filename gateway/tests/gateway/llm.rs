@@ -25,9 +25,15 @@ async fn engine(name: &str, uri: Uri, text: String) -> Response {
         _ => {}
     }
     let request: Value = serde_json::from_str(&text).unwrap_or_default();
+    if request["hang"] == true {
+        return std::future::pending().await;
+    }
     let usage = |tokens: u64| json!({"prompt_tokens": 100, "completion_tokens": tokens});
     if request["stream_options"]["include_usage"] != true {
-        return Json(json!({"replica": name, "given": text, "usage": usage(20)})).into_response();
+        return Json(
+            json!({"replica": name, "given": text, "path": uri.path(), "usage": usage(20)}),
+        )
+        .into_response();
     }
     let first = format!(
         "data: {}\n\n",
@@ -209,6 +215,8 @@ async fn only_listed_routes_reach_an_engine() {
             ("POST", "/"),
             ("GET", "/metrics"),
             ("GET", CHAT),
+            ("POST", "/tokenize/../pause"),
+            ("POST", "/v1/messages/render"),
             ("POST", "/v1/load_lora_adapter"),
             ("POST", "/v1/completions/../../pause"),
             ("POST", "/v1/%63ompletions"),
@@ -281,4 +289,152 @@ async fn counts_complete_and_aborted_responses_against_the_limit() {
         .coordinator
         .wait_for_reports("the tokens", is_counted)
         .await;
+}
+
+#[tokio::test]
+async fn forwards_other_inference_routes_unless_a_deployment_has_their_name() {
+    let cluster = Cluster::start().await;
+    let caller = &cluster.gateway.caller;
+    for base in ["", "/churn", "/churn@1"] {
+        for (path, forwarded) in [
+            ("/v1/rerank", "/v1/rerank"),
+            ("/v2/rerank", "/v2/rerank"),
+            ("/score", "/score"),
+            ("/v1/tokenize", "/tokenize"),
+            ("/v1/messages", "/v1/messages"),
+        ] {
+            let response = caller.post(&format!("{base}{path}"), HELLO).await;
+            assert_eq!(response.json()["path"], forwarded, "{base}{path}");
+        }
+    }
+
+    cluster
+        .change(|models| {
+            models[0].model = "score".to_owned();
+            models[0].versions[0].service = None;
+        })
+        .await;
+    assert_eq!(
+        caller.post("/score", HELLO).await.json()["path"],
+        "/predict"
+    );
+}
+
+#[tokio::test]
+async fn accepts_anthropic_keys_and_audio_forms() {
+    let cluster = Cluster::start().await;
+    let send = async |path: &str, key: &str, body: &'static str| {
+        let request = Request::post(path)
+            .header("x-api-key", key)
+            .header(header::CONTENT_TYPE, "multipart/form-data; boundary=b");
+        cluster
+            .gateway
+            .caller
+            .fetch(request.body(body.into()).unwrap())
+            .await
+            .unwrap()
+            .json()
+    };
+    assert_eq!(send("/v1/messages", "ana", HELLO).await["given"], HELLO);
+    assert_eq!(
+        send("/v1/messages", "wrong", HELLO).await["error"]["type"],
+        "authentication_error"
+    );
+
+    let form =
+        "--b\r\nContent-Disposition: form-data; name=\"model\"\r\n\r\norg/model\r\n--b--\r\n";
+    assert_eq!(
+        send("/v1/audio/transcriptions", "ana", form).await["given"],
+        form.replace("org/model", "churn")
+    );
+}
+
+#[tokio::test]
+async fn counts_an_unstreamed_answer_that_times_out() {
+    let cluster = Cluster::start().await;
+    cluster.wait_for_load().await;
+    cluster
+        .change(|models| models[0].versions[0].timeout_ms = Some(300))
+        .await;
+    let body = r#"{"model":"churn","prompt":"123456","max_tokens":3,"hang":true}"#;
+    assert_eq!(cluster.gateway.caller.post(CHAT, body).await.status, 504);
+
+    let is_counted = |reports: &[TrafficReport]| {
+        let mut spent = reports
+            .iter()
+            .flat_map(|report| &report.usage)
+            .flat_map(|usage| &usage.spent);
+        spent.any(|spent| (spent.counts.prompt_tokens, spent.counts.completion_tokens) == (2, 3))
+    };
+    cluster
+        .coordinator
+        .wait_for_reports("the tokens", is_counted)
+        .await;
+}
+
+#[tokio::test]
+async fn restricted_deployment_looks_like_none_to_other_tenants() {
+    let cluster = Cluster::start().await;
+    let responses = async || {
+        let mut responses = Vec::new();
+        for path in [
+            "/churn",
+            "/churn/v2",
+            "/churn@1/",
+            "/churn/v1/completions",
+            "/churn/v1/models",
+            "/other",
+            "/v1/models",
+            "/v1/models/churn",
+            CHAT,
+        ] {
+            for (method, body) in [
+                ("GET", ""),
+                ("OPTIONS", ""),
+                ("POST", "{}"),
+                ("POST", HELLO),
+                ("POST", r#"{"model":"org/model"}"#),
+            ] {
+                for token in [ANA, ""] {
+                    let request = Request::builder()
+                        .method(method)
+                        .uri(path)
+                        .header(header::AUTHORIZATION, token)
+                        .header(header::ACCEPT, "text/html")
+                        .header(header::ORIGIN, "https://app.test")
+                        .header(header::ACCESS_CONTROL_REQUEST_METHOD, "POST");
+                    let response = cluster
+                        .gateway
+                        .caller
+                        .fetch(request.body(body.into()).unwrap())
+                        .await
+                        .unwrap();
+                    responses.push((method, path, response.status, response.body));
+                }
+            }
+        }
+        responses
+    };
+    for (tenant, status) in [("research", 200), ("ads", 404)] {
+        cluster
+            .change(|models| models[0].versions[0].allowed_tenants = Some(vec![tenant.to_owned()]))
+            .await;
+        assert_eq!(
+            cluster.gateway.caller.post(CHAT, HELLO).await.status,
+            status
+        );
+    }
+
+    let mut kinds = vec![responses().await];
+    for service in [Some(ServiceRouting::default()), None] {
+        cluster
+            .change(|models| models[0].versions[0].service = service)
+            .await;
+        kinds.push(responses().await);
+    }
+    cluster.change(Vec::clear).await;
+    let unknown = responses().await;
+    for restricted in kinds {
+        assert_eq!(restricted, unknown);
+    }
 }

@@ -257,7 +257,7 @@ async fn traffic(
     Json(TrafficReceipt {
         accepts_usage: true,
         tokens_stored: true,
-        spent_elsewhere: Vec::new(),
+        ..TrafficReceipt::default()
     })
     .into_response()
 }

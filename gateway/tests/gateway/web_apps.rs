@@ -294,3 +294,103 @@ async fn only_named_origins_pass_cors() {
         );
     }
 }
+
+#[tokio::test]
+async fn app_gets_a_caller_that_clients_cannot_set() {
+    let fixture = Fixture::start().await;
+    fixture
+        .serve(vec![app(1, 100, vec![fixture.a.route()])])
+        .await;
+    let sent = [
+        ("x-api-key", "ana"),
+        ("x-platform-user", "bo"),
+        ("x_platform_user", "bo"),
+        ("connection", "x-platform-tenant"),
+    ];
+    fixture.send("GET", "/churn/", &sent).await;
+
+    let (_, headers) = fixture.a.state.requests.lock().unwrap().pop().unwrap();
+    assert_eq!(headers["x-platform-user"], "ana");
+    assert_eq!(headers["x-platform-tenant"], "research");
+    assert!(headers.values().all(|value| value != "bo"));
+    assert!(!headers.contains_key("x-api-key") && !headers.contains_key("authorization"));
+}
+
+#[tokio::test]
+async fn gradio_job_and_result_reach_one_replica_without_a_cookie() {
+    let fixture = Fixture::start().await;
+    fixture
+        .serve(vec![app(
+            1,
+            100,
+            vec![fixture.a.route(), fixture.b.route()],
+        )])
+        .await;
+    fixture
+        .send("POST", "/churn/gradio_api/call/greet", &[TOKEN])
+        .await;
+    fixture
+        .send("GET", "/churn/gradio_api/call/greet/1f", &[TOKEN])
+        .await;
+    let counts =
+        [&fixture.a, &fixture.b].map(|replica| replica.state.requests.lock().unwrap().len());
+    assert!(counts.contains(&2), "{counts:?}");
+}
+
+#[tokio::test]
+async fn deployment_sets_its_own_body_limit() {
+    let fixture = Fixture::start().await;
+    for (limit, size, status) in [(10, 11, 413), (65 << 20, 65 << 20, 200)] {
+        fixture
+            .serve(vec![VersionRoute {
+                max_body_bytes: Some(limit),
+                ..app(1, 100, vec![fixture.a.route()])
+            }])
+            .await;
+        let client = crate::support::TestClient::new(fixture.gateway.address);
+        assert_eq!(
+            client.post("/churn/count", vec![0_u8; size]).await.status,
+            status
+        );
+    }
+}
+
+#[tokio::test]
+async fn redirect_reaches_a_route_that_begins_with_the_name_of_the_app() {
+    use axum::{response::Redirect, routing::get};
+    let fixture = Fixture::start().await;
+    let (listener, replica) = fixture.raw_replica();
+    let routes = axum::Router::new()
+        .route("/", get(|| async { Redirect::to("/churn/users?page=2") }))
+        .route("/churn/users", get(|| async { "users" }));
+    tokio::spawn(async move { axum::serve(listener, routes).await.unwrap() });
+    fixture.serve(vec![app(1, 100, vec![replica])]).await;
+
+    let mut response = fixture.send("GET", "/churn/", &[TOKEN]).await;
+    for location in ["/churn/users?page=2", "/churn/churn/users?page=2"] {
+        assert_eq!(response.headers[header::LOCATION], location);
+        response = fixture.send("GET", location, &[TOKEN]).await;
+    }
+    assert_eq!(response.body, "users");
+    assert_eq!(
+        fixture.send("GET", "/churn/users", &[TOKEN]).await.status,
+        404
+    );
+}
+
+#[tokio::test]
+async fn visitor_without_a_session_gets_a_link_to_the_console() {
+    let fixture = Fixture::start().await;
+    let page = fixture
+        .send(
+            "GET",
+            "/churn/",
+            &[("accept", "text/html,application/xhtml+xml")],
+        )
+        .await;
+    let link = format!("href=\"{}/#/models/churn\"", fixture.coordinator.url());
+    assert!(
+        String::from_utf8_lossy(&page.body).contains(&link),
+        "{page:?}"
+    );
+}

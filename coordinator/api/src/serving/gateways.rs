@@ -7,8 +7,8 @@ use axum::Json;
 use axum::extract::{Path, Query};
 use axum::http::HeaderMap;
 use platform_proto::http::{
-    REPLICA_END_WAIT_MS, ROUTES_SERVICES_HEADER, ROUTES_WAIT_MS, ReplicaEnd, RouteTable,
-    TrafficReceipt, TrafficReport,
+    REPLICA_END_WAIT_MS, ROUTES_ACCESS_HEADER, ROUTES_SERVICES_HEADER, ROUTES_WAIT_MS, ReplicaEnd,
+    RouteTable, TrafficReceipt, TrafficReport,
 };
 use platform_spec::{Role, RunId, SERVICES_LEVEL, TOKEN_PERIOD_US};
 use schemars::JsonSchema;
@@ -44,15 +44,27 @@ pub async fn routes(
     };
     let _ = tokio::time::timeout(Duration::from_millis(ROUTES_WAIT_MS), changed).await;
     let mut table = app.driver.read(route_table);
-    // An older gateway would treat a service as a model, and forward an engine's administrative routes.
-    if !headers.contains_key(ROUTES_SERVICES_HEADER) {
-        table.workspaces.clear();
-        table.models.retain_mut(|model| {
-            model.versions.retain(|version| version.service.is_none());
-            !model.versions.is_empty()
-        });
-    }
+    remove_unsupported(&mut table, &headers);
     Ok(Json(table))
+}
+
+/// Removes the routes that a gateway of an earlier release would serve unsafely.
+fn remove_unsupported(table: &mut RouteTable, headers: &HeaderMap) {
+    // Otherwise it would treat a service as a model, and forward an engine's administrative routes.
+    let routes_services = headers.contains_key(ROUTES_SERVICES_HEADER);
+    // Otherwise it would serve a restricted version to everybody.
+    let enforces_access = headers.contains_key(ROUTES_ACCESS_HEADER);
+
+    if !routes_services {
+        table.workspaces.clear();
+    }
+    table.models.retain_mut(|model| {
+        model.versions.retain(|version| {
+            (routes_services || version.service.is_none())
+                && (enforces_access || version.allowed_tenants.is_none())
+        });
+        !model.versions.is_empty()
+    });
 }
 
 /// GET /v1/routes/replicas/{replica}. Tells a gateway whether a replica crashed. Waits up to 2 seconds for its exit.
@@ -119,7 +131,37 @@ pub async fn traffic(
     }
     Ok(Json(TrafficReceipt {
         accepts_usage: app.supports(SERVICES_LEVEL),
+        console_url: app
+            .driver
+            .read(|state| Some(state.sso_settings().ok()?.public_url.clone())),
         spent_elsewhere: app.traffic.record(report),
         tokens_stored: token_usage::store(&app, &identity, gateway, usage).await,
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use platform_proto::http::{ModelRoute, VersionRoute};
+
+    #[test]
+    fn earlier_gateway_gets_no_restricted_versions() {
+        for (header, models) in [(ROUTES_SERVICES_HEADER, 0), (ROUTES_ACCESS_HEADER, 1)] {
+            let mut table = RouteTable::default();
+            table.models.push(ModelRoute {
+                model: "churn".to_owned(),
+                tenant: "nlp".to_owned(),
+                token_limits: Default::default(),
+                versions: vec![VersionRoute {
+                    allowed_tenants: Some(vec!["nlp".to_owned()]),
+                    ..VersionRoute::default()
+                }],
+            });
+            let mut headers = HeaderMap::new();
+            headers.insert(header, 1.into());
+
+            remove_unsupported(&mut table, &headers);
+            assert_eq!(table.models.len(), models);
+        }
+    }
 }

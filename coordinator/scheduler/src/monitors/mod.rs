@@ -3,6 +3,7 @@
 pub mod accuracy;
 pub mod autoscale;
 pub mod canary;
+pub mod client_errors;
 pub mod engine_demand;
 pub mod idle;
 pub mod liveness;

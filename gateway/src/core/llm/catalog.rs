@@ -1,5 +1,6 @@
 //! Resolves the `model` field of a request to a deployment, and lists the values that it can have.
 
+use crate::core::caller::{Caller, is_visible};
 use crate::core::options::RouteOptions;
 use platform_proto::http::{ModelRoute, RouteTable, VersionRoute};
 use platform_spec::services::LlmRouting;
@@ -33,6 +34,16 @@ pub fn llm_routing(version: &VersionRoute) -> Option<&LlmRouting> {
     version.service.as_ref()?.llm.as_ref()
 }
 
+fn visible_versions<'a>(
+    model: &'a ModelRoute,
+    caller: &Caller,
+) -> impl Iterator<Item = &'a VersionRoute> {
+    model
+        .versions
+        .iter()
+        .filter(move |version| is_visible(version, Some(caller)))
+}
+
 impl Catalog {
     pub fn new(table: &RouteTable) -> Self {
         let models = table.models.iter().cloned().filter_map(|mut model| {
@@ -51,8 +62,12 @@ impl Catalog {
         &self,
         id: &str,
         only: Option<&str>,
+        caller: &Caller,
     ) -> Result<(&str, Option<u64>), ResolveError> {
-        let is_allowed = |model: &&ModelRoute| only.is_none_or(|only| only == model.model);
+        let is_allowed = |model: &&ModelRoute| {
+            only.is_none_or(|only| only == model.model)
+                && visible_versions(model, caller).next().is_some()
+        };
         let pinned = id
             .split_once('@')
             .and_then(|(name, version)| Some((name, Some(version.parse().ok()?))));
@@ -64,13 +79,11 @@ impl Catalog {
             llm_routing(version).is_some_and(|llm| llm.alias.as_deref() == Some(id))
         };
         let matches = self.0.values().filter(is_allowed).filter_map(|model| {
-            let with_alias = model.versions.iter().filter(|version| has_alias(version));
+            let with_alias = visible_versions(model, caller).filter(|version| has_alias(version));
             let best = with_alias.max_by_key(|version| version.weight_percent)?;
             // An alias names weights. During a rollout to other weights, it must not reach those.
-            let mut production = model
-                .versions
-                .iter()
-                .filter(|version| version.weight_percent > 0);
+            let mut production =
+                visible_versions(model, caller).filter(|version| version.weight_percent > 0);
             let is_in_production = best.weight_percent > 0;
             let is_pinned = !is_in_production || !production.all(has_alias);
             (is_in_production || only.is_some())
@@ -86,9 +99,9 @@ impl Catalog {
     }
 
     /// Returns the entry for a result of [`Self::resolve`], if that version is served.
-    pub fn entry(&self, name: &str, pinned: Option<u64>) -> Option<CatalogEntry> {
+    pub fn entry(&self, name: &str, pinned: Option<u64>, caller: &Caller) -> Option<CatalogEntry> {
         let model = self.0.get(name)?;
-        let versions = model.versions.iter().filter(|version| match pinned {
+        let versions = visible_versions(model, caller).filter(|version| match pinned {
             Some(pinned) => version.version == pinned,
             None => version.weight_percent > 0,
         });
@@ -107,6 +120,10 @@ impl Catalog {
         let versions = self.0.values().flat_map(|model| &model.versions);
         Arc::new(RouteOptions {
             is_llm: true,
+            max_body_bytes: versions
+                .clone()
+                .filter_map(|version| version.max_body_bytes)
+                .max(),
             cors_origins: versions
                 .flat_map(|version| version.cors_origins.clone())
                 .collect(),
@@ -114,14 +131,14 @@ impl Catalog {
         })
     }
 
-    pub fn entries(&self) -> impl Iterator<Item = CatalogEntry> {
+    pub fn entries(&self, caller: &Caller) -> impl Iterator<Item = CatalogEntry> {
         self.0.iter().flat_map(move |(name, model)| {
             let staged = model
                 .versions
                 .iter()
                 .filter(|version| version.weight_percent == 0);
             let versions = std::iter::once(None).chain(staged.map(|version| Some(version.version)));
-            versions.filter_map(move |pinned| self.entry(name, pinned))
+            versions.filter_map(move |pinned| self.entry(name, pinned, caller))
         })
     }
 }

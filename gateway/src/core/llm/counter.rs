@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 
 /// A longer line of a stream is forwarded unread.
 const MAX_LINE_BYTES: usize = 8 << 20;
+/// The rate of Whisper's encoder, for engines that report only the duration of audio.
+const AUDIO_TOKENS_PER_SECOND: u64 = 50;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Tokens {
@@ -29,7 +31,7 @@ impl Tokens {
         }
     }
 
-    /// Reads `usage`, whose fields have other names in the Responses API.
+    /// Reads `usage`, whose fields have other names in the Responses API and in Anthropic's API.
     fn from_usage(text: &[u8]) -> Option<Self> {
         let usage: Value = serde_json::from_slice(text).ok()?;
         let either = |first, second| count(usage.pointer(first).or(usage.pointer(second))?);
@@ -37,10 +39,20 @@ impl Tokens {
             "/prompt_tokens_details/cached_tokens",
             "/input_tokens_details/cached_tokens",
         );
+        let prompt = either("/prompt_tokens", "/input_tokens");
+        let completion = either("/completion_tokens", "/output_tokens");
+        // A reranker may report only a total, and the last event of an Anthropic stream only the output.
+        let prompt = prompt
+            .or(completion.map(|_| 0))
+            .or_else(|| count(&usage["total_tokens"]))?;
+
+        // Anthropic's `input_tokens` excludes these.
+        let cache_read = count(&usage["cache_read_input_tokens"]).unwrap_or(0);
+        let cache_written = count(&usage["cache_creation_input_tokens"]).unwrap_or(0);
         Some(Self {
-            prompt: either("/prompt_tokens", "/input_tokens")?,
-            completion: either("/completion_tokens", "/output_tokens").unwrap_or(0),
-            cached: cached.unwrap_or(0),
+            prompt: prompt + cache_read + cache_written,
+            completion: completion.unwrap_or(0),
+            cached: cached.unwrap_or(cache_read),
         })
     }
 
@@ -72,6 +84,13 @@ pub struct TokenCounter {
     hidden: Hidden,
     /// The final usage. llama.cpp sends one for each prompt and choice, and those are added up.
     reported: Option<Tokens>,
+    /// Number of final usages in a llama.cpp stream.
+    final_usages: u64,
+    /// Number of requested answers to each prompt.
+    choices: u64,
+    /// The usage in the first event of an Anthropic stream.
+    initial: Option<Tokens>,
+    audio_seconds: Option<u64>,
     /// The latest running count of each choice.
     running: BTreeMap<u16, Tokens>,
     /// Number of chunks with output.
@@ -95,10 +114,20 @@ impl TokenCounter {
         }
     }
 
+    pub fn with_choices(self, choices: u64) -> Self {
+        Self { choices, ..self }
+    }
+
     /// Reads the next part of a JSON response.
     pub fn read_json(&mut self, part: &[u8]) {
         self.scanner.scan(part, |usage| {
-            add(&mut self.reported, Tokens::from_usage(usage))
+            let tokens = Tokens::from_usage(usage);
+            if tokens.is_none()
+                && let Ok(usage) = serde_json::from_slice::<Value>(usage)
+            {
+                self.audio_seconds = count(&usage["seconds"]);
+            }
+            add(&mut self.reported, tokens);
         });
     }
 
@@ -146,6 +175,21 @@ impl TokenCounter {
             self.reported = usage_of(&response).or(self.reported);
             return Edit::Unchanged;
         }
+        match chunk.raw("type").map(|kind| &kind[..]) {
+            Some(br#""message_start""#) => {
+                self.initial = chunk
+                    .raw("message")
+                    .and_then(|message| usage_of(&Object::parse(message).ok()?));
+                return Edit::Unchanged;
+            }
+            Some(br#""message_delta""#) => {
+                let initial = self.initial.unwrap_or_default();
+                self.reported = usage_of(chunk).map(|usage| usage.combine(initial, u64::max));
+                return Edit::Unchanged;
+            }
+            _ => {}
+        }
+
         let choices: Vec<Choice> = chunk.get("choices").unwrap_or_default();
         let choice = choices.first().map(|choice| choice.index);
         self.chunks += u64::from(choice.is_some() || chunk.raw("delta").is_some());
@@ -155,6 +199,7 @@ impl TokenCounter {
         if usage.is_some() && (choice.is_none() || is_llama) {
             self.reported = self.reported.filter(|_| is_llama);
             add(&mut self.reported, usage);
+            self.final_usages += u64::from(is_llama);
             return match choice.is_none() && self.hidden.final_usage {
                 true => Edit::Removed,
                 false => Edit::Unchanged,
@@ -177,9 +222,16 @@ impl TokenCounter {
             completion: sum.completion + choice.completion,
             ..sum.combine(choice, u64::max)
         });
+        // In a stream, llama.cpp repeats the prompt in the usage of each choice.
+        let repeats = self.choices.min(self.final_usages).max(1);
+        let reported = self.reported.map(|sum| Tokens {
+            prompt: sum.prompt / repeats,
+            cached: sum.cached / repeats,
+            ..sum
+        });
         // Without streaming, llama.cpp reports the usage of only the first prompt and choice.
         let is_partial = self.engine == Some(Engine::LlamaCpp) && self.scanner.has_several_choices;
-        let tokens = match (self.reported, running) {
+        let tokens = match (reported, running) {
             (Some(first), _) if is_partial => {
                 let estimate = Tokens {
                     prompt: estimated_prompt,
@@ -191,18 +243,30 @@ impl TokenCounter {
             (Some(reported), Some(running)) if !self.is_done => reported.combine(running, u64::max),
             (Some(tokens), _) | (None, Some(tokens)) => tokens,
             (None, None) if self.has_error && self.chunks == 0 => Tokens::default(),
-            (None, None) => Tokens {
-                prompt: estimated_prompt,
-                completion: self.chunks,
-                cached: 0,
-            },
+            (None, None) => self.estimate(estimated_prompt),
         };
         TokenCounts {
             requests: 1,
-            estimated_requests: u64::from(is_partial || self.reported != Some(tokens)),
+            estimated_requests: u64::from(is_partial || reported != Some(tokens)),
             prompt_tokens: tokens.prompt,
             cached_tokens: tokens.cached,
             completion_tokens: tokens.completion,
+        }
+    }
+
+    fn estimate(&self, prompt: u64) -> Tokens {
+        if let Some(seconds) = self.audio_seconds {
+            return Tokens {
+                prompt: seconds * AUDIO_TOKENS_PER_SECOND,
+                completion: self.scanner.output_bytes.div_ceil(BYTES_PER_TOKEN) as u64,
+                cached: 0,
+            };
+        }
+        let known = self.initial.filter(|initial| initial.prompt > 0);
+        Tokens {
+            prompt: known.map_or(prompt, |known| known.prompt),
+            completion: self.chunks,
+            cached: known.map_or(0, |known| known.cached),
         }
     }
 }

@@ -3,11 +3,13 @@
 mod balance;
 mod catalog;
 mod counter;
+mod form;
 mod json;
 mod limits;
 mod load;
 mod prefix;
 mod request;
+mod routes;
 
 pub use balance::{Candidate, Pressure, pick_replica};
 pub use catalog::{Catalog, CatalogEntry, ResolveError, llm_routing};
@@ -15,7 +17,10 @@ pub use counter::TokenCounter;
 pub use limits::{LimitExceeded, Reservation, TokenLimiter};
 pub use load::parse_load;
 pub use prefix::{Prefix, PrefixIndex};
-pub use request::{ApiRoute, Hidden, INFERENCE_PATHS, InferenceRequest};
+pub use request::{Estimate, Hidden, InferenceRequest};
+pub use routes::{
+    ApiRoute, INFERENCE_ROUTES, Task, engine_path, is_anthropic_route, is_openai_text_route,
+};
 
 #[cfg(test)]
 mod tests;

@@ -1,47 +1,59 @@
-//! Requests in OpenAI's API: which paths are forwarded, what the gateway reads from a body, and what it adds.
+//! Requests to language models: what the gateway reads from a body, and what it adds.
 
+use super::form::Form;
 use super::json::{Object, quoted};
 use super::prefix::Prefix;
+use super::routes::{CHAT, COMPLETIONS, EMBEDDINGS, RESPONSES, Task};
 use bytes::Bytes;
 use platform_spec::services::Engine;
 use serde::de::DeserializeOwned;
 
-/// The only paths that reach an engine, all with `POST`. They are compared byte for byte, so another spelling of an
-/// administrative route is as unlisted as the route itself.
-pub const INFERENCE_PATHS: [&str; 4] = [CHAT, COMPLETIONS, EMBEDDINGS, RESPONSES];
-const CHAT: &str = "/v1/chat/completions";
-const COMPLETIONS: &str = "/v1/completions";
-const EMBEDDINGS: &str = "/v1/embeddings";
-const RESPONSES: &str = "/v1/responses";
-
 /// The fields that make up a prompt, in the order in which chat templates usually render them.
-const PROMPT_FIELDS: [&str; 5] = ["instructions", "tools", "messages", "prompt", "input"];
+const PROMPT_FIELDS: [&str; 6] = [
+    "system",
+    "instructions",
+    "tools",
+    "messages",
+    "prompt",
+    "input",
+];
+/// The input fields of the routes that embed, rank and classify.
+const ENCODED_FIELDS: [&str; 12] = [
+    "input",
+    "messages",
+    "query",
+    "queries",
+    "documents",
+    "items",
+    "text",
+    "texts",
+    "text_1",
+    "text_2",
+    "data_1",
+    "data_2",
+];
+/// At 128 kbit/s and 50 tokens a second.
+const AUDIO_BYTES_PER_TOKEN: usize = 320;
+/// Bounds the estimate for an aborted answer whose request sets no maximum.
+const MAX_UNSEEN_TOKENS: u64 = 32_768;
 pub(super) const BYTES_PER_TOKEN: usize = 4;
 /// A longer run of base64 characters is an image or a sound, whose size says little about its tokens.
 const MAX_WORD_BYTES: usize = 1_024;
 /// Output tokens that are reserved against a limit until the actual number is known.
 const RESERVED_OUTPUT_TOKENS: u64 = 256;
 
-/// A route of OpenAI's API that the gateway serves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ApiRoute<'a> {
-    /// One of [`INFERENCE_PATHS`].
-    Inference(&'static str),
-    /// `/v1/models`, or `/v1/models/ID`.
-    Models(Option<&'a str>),
-}
-
-impl<'a> ApiRoute<'a> {
-    pub fn parse(path: &'a str) -> Option<Self> {
-        match path.strip_prefix("/v1/models") {
-            Some("" | "/") => Some(Self::Models(None)),
-            Some(id) => Some(Self::Models(Some(id.strip_prefix('/')?))),
-            None => INFERENCE_PATHS
-                .into_iter()
-                .find(|listed| *listed == path)
-                .map(Self::Inference),
-        }
-    }
+/// What a request says about its tokens, before the engine has counted them.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Estimate {
+    pub prompt: u64,
+    /// Output tokens that are reserved against limits.
+    pub reserved_output: u64,
+    /// Maximum output per choice that the engine generates before it sends any. 0 for a stream.
+    pub max_unseen_output: u64,
+    /// Number of answers to each prompt.
+    pub choices: u64,
+    /// Whether the request does not run the model, and so uses no tokens.
+    pub is_free: bool,
 }
 
 /// What the gateway requested in a stream for its own count, and so removes from the response.
@@ -52,12 +64,14 @@ pub struct Hidden {
     pub running_usage: bool,
 }
 
-/// The body of a request to one of [`INFERENCE_PATHS`].
+/// The body of an inference request.
 #[derive(Debug)]
 pub struct InferenceRequest {
     pub model: Option<String>,
     path: &'static str,
     body: Object,
+    /// Set for audio, in which case `body` is empty.
+    form: Option<Form>,
     /// Set if the response is a stream that has no usage by default.
     stream_options: Option<Object>,
 }
@@ -94,12 +108,36 @@ impl InferenceRequest {
             model: field(&body, "model", "a string")?,
             path,
             body,
+            form: None,
             stream_options,
         })
     }
 
+    /// Like [`Self::parse`], for a multipart form.
+    pub fn parse_form(
+        path: &'static str,
+        content_type: &str,
+        text: &Bytes,
+    ) -> Result<Self, String> {
+        let form = Form::parse(content_type, text)?;
+        Ok(Self {
+            model: form.model(),
+            path,
+            body: Object::default(),
+            form: Some(form),
+            stream_options: None,
+        })
+    }
+
+    pub fn is_json(&self) -> bool {
+        self.form.is_none()
+    }
+
     /// Returns the body for a replica of `deployment`. `engine` is `None` for the platform's own model server.
     pub fn rewrite(&self, deployment: &str, engine: Option<Engine>) -> (Bytes, Hidden) {
+        if let Some(form) = &self.form {
+            return (form.with_model(deployment), Hidden::default());
+        }
         let (mut body, mut hidden) = (self.body.clone(), Hidden::default());
         body.set("model", quoted(deployment));
         if let Some(mut options) = self.stream_options.clone() {
@@ -114,20 +152,28 @@ impl InferenceRequest {
     }
 
     fn prompt(&self) -> impl Iterator<Item = &[u8]> {
-        PROMPT_FIELDS
+        let fields: &[&str] = match Task::of(self.path) {
+            Some(Task::Generate) => &PROMPT_FIELDS,
+            Some(Task::Encode) => &ENCODED_FIELDS,
+            _ => &[],
+        };
+        fields
             .iter()
             .filter_map(|key| Some(&self.body.raw(key)?[..]))
     }
 
     pub fn prefix(&self) -> Prefix {
-        match self.path {
-            EMBEDDINGS => Prefix::default(),
-            _ => Prefix::of(self.prompt()),
+        match Task::of(self.path) {
+            Some(Task::Generate) => Prefix::of(self.prompt()),
+            _ => Prefix::default(),
         }
     }
 
     /// Estimates the prompt's tokens from its length, because only the engine has the tokenizer.
     pub fn estimated_prompt_tokens(&self) -> u64 {
+        if let Some(form) = &self.form {
+            return form.size().div_ceil(AUDIO_BYTES_PER_TOKEN) as u64;
+        }
         let is_separator = |byte: &u8| !byte.is_ascii_alphanumeric() && !b"+/".contains(byte);
         let words = self
             .prompt()
@@ -136,13 +182,29 @@ impl InferenceRequest {
         bytes.div_ceil(BYTES_PER_TOKEN) as u64
     }
 
-    pub fn reserved_output_tokens(&self) -> u64 {
-        if self.path == EMBEDDINGS {
-            return 0;
+    pub fn estimate(&self) -> Estimate {
+        let task = Task::of(self.path);
+        let max_output = if task == Some(Task::Generate) {
+            let keys = ["max_completion_tokens", "max_output_tokens", "max_tokens"];
+            let limit = keys.iter().find_map(|key| self.body.get(key));
+            limit.unwrap_or(MAX_UNSEEN_TOKENS)
+        } else {
+            0
+        };
+        let is_stream = self.body.get("stream") == Some(true);
+        // `n_cmpl` is llama.cpp's own name for `n`.
+        let choices = self
+            .body
+            .get::<u16>("n_cmpl")
+            .or_else(|| self.body.get("n"));
+
+        Estimate {
+            prompt: self.estimated_prompt_tokens(),
+            reserved_output: max_output.min(RESERVED_OUTPUT_TOKENS),
+            max_unseen_output: if is_stream { 0 } else { max_output },
+            choices: choices.map_or(1, u64::from),
+            is_free: task == Some(Task::Tokenize),
         }
-        let keys = ["max_completion_tokens", "max_tokens", "max_output_tokens"];
-        let limits = keys.iter().filter_map(|key| self.body.get(key));
-        limits.fold(RESERVED_OUTPUT_TOKENS, u64::min)
     }
 
     /// Whether the request is for JSON output from the Responses API. llama.cpp would answer in plain text.

@@ -1,6 +1,7 @@
 //! Tests of the rules for language models. The llama.cpp chunks are shortened recordings.
 
 use super::*;
+use crate::core::Caller;
 use bytes::Bytes;
 use platform_proto::http::{EngineLoad, ModelRoute, RouteTable, VersionRoute};
 use platform_spec::services::{Engine, LlmRouting, ServiceRouting};
@@ -255,6 +256,7 @@ fn table(deployments: &[(&str, &[(&str, u32)])]) -> RouteTable {
 
 #[test]
 fn resolves_names_versions_and_unambiguous_aliases() {
+    let caller = Caller::new("nlp".into(), "ana".into(), None);
     let catalog = Catalog::new(&table(&[
         ("a", &[("org/old", 90), ("org/new", 10)]),
         ("b", &[("org/twice", 100), ("org/old", 0)]),
@@ -273,10 +275,10 @@ fn resolves_names_versions_and_unambiguous_aliases() {
         ("org/twice", Some("c"), Ok(("c", None))),
         ("a", Some("c"), Err(ResolveError::Unknown)),
     ] {
-        assert_eq!(catalog.resolve(id, only), expected, "{id}");
+        assert_eq!(catalog.resolve(id, only, &caller), expected, "{id}");
     }
     assert_eq!(
-        Vec::from_iter(catalog.entries().map(|entry| entry.id)),
+        Vec::from_iter(catalog.entries(&caller).map(|entry| entry.id)),
         ["a", "b", "b@2", "c", "d"]
     );
 }
@@ -307,4 +309,80 @@ fn limits_hold_for_concurrent_requests_and_across_tables() {
             .is_tenant_limit
     );
     assert!(limiter.reserve(&ana, 1, 30_000_000).is_ok());
+}
+
+#[test]
+fn llama_cpp_choices_share_their_prompt() {
+    let usage =
+        "data: {\"choices\":[],\"usage\":{\"prompt_tokens\":37,\"completion_tokens\":3}}\n\n";
+    for (prompts, expected) in [(1, [37, 6, 0, 0]), (2, [74, 12, 0, 0])] {
+        let choices = chat(r#"{"n":2}"#).unwrap().estimate().choices;
+        let mut counter = TokenCounter::new(Some(Engine::LlamaCpp), HIDDEN).with_choices(choices);
+        counter.filter_events(usage.repeat(2 * prompts).as_bytes(), true);
+        assert_eq!(counted(&counter), expected);
+    }
+}
+
+#[test]
+fn counts_complete_and_aborted_anthropic_streams() {
+    let start = r#"{"type":"message_start","message":{"usage":{"input_tokens":7,"cache_read_input_tokens":30}}}"#;
+    let text = r#"{"type":"content_block_delta","delta":{"text":"a"}}"#;
+    let output = r#"{"type":"message_delta","delta":{},"usage":{"output_tokens":5}}"#;
+    let both =
+        r#"{"type":"message_delta","delta":{},"usage":{"input_tokens":37,"output_tokens":5}}"#;
+    for (last, counts) in [
+        (output, [37, 5, 30, 0]),
+        (both, [37, 5, 30, 0]),
+        (text, [37, 2, 30, 1]),
+    ] {
+        let events = [start, text, last];
+        check_stream(
+            Engine::LlamaCpp,
+            Hidden::default(),
+            &events,
+            &events,
+            counts,
+        );
+    }
+}
+
+#[test]
+fn counts_rankings_and_transcripts() {
+    for (body, expected) in [
+        (r#"{"usage":{"total_tokens":12}}"#, [12, 0, 0, 0]),
+        (r#"[{"score":1,"text":"a document"}]"#, [99, 0, 0, 1]),
+        (
+            r#"{"text":"12345678","usage":{"type":"duration","seconds":3}}"#,
+            [150, 2, 0, 1],
+        ),
+    ] {
+        let mut counter = TokenCounter::default();
+        counter.read_json(body.as_bytes());
+        assert_eq!(counted(&counter), expected, "{body}");
+    }
+}
+
+#[test]
+fn form_changes_only_in_its_model() {
+    let form = |model: &str| {
+        let file =
+            "Content-Disposition: form-data; name=\"file\"; filename=\"model\"\r\n\r\n\0--b\r\n";
+        let field = "content-disposition: form-data; name=model";
+        Bytes::from(format!(
+            "--b\r\n{file}\r\n--b\r\n{field}\r\n\r\n{model}\r\n--b--"
+        ))
+    };
+    let parse = |text: &Bytes| {
+        InferenceRequest::parse_form(
+            "/v1/audio/transcriptions",
+            "multipart/form-data; boundary=\"b\"",
+            text,
+        )
+    };
+
+    let text = form("org/m");
+    let request = parse(&text).unwrap();
+    assert_eq!(request.model.as_deref(), Some("org/m"));
+    assert_eq!(request.rewrite("m", Some(Engine::Vllm)).0, form("m"));
+    assert!((0..text.len()).all(|end| parse(&text.slice(..end)).is_err()));
 }

@@ -1,6 +1,7 @@
 //! The routing state's part in prefix routing and in scraping engines.
 
 use super::{Replica, RetryState, Routing, Version};
+use crate::core::caller::Caller;
 use crate::core::llm::{Candidate, Pressure, llm_routing, pick_replica};
 use platform_proto::http::EngineLoad;
 use platform_spec::services::Engine;
@@ -71,14 +72,14 @@ impl<R: Clone> Routing<R> {
         Some((replica.route.id.clone(), replica.upstream.clone()))
     }
 
-    pub fn serves(&self, model: &str, version: Option<u64>) -> bool {
+    pub fn serves(&self, model: &str, version: Option<u64>, caller: Option<&Caller>) -> bool {
         let mut versions = self
             .models
             .get(model)
             .into_iter()
             .flat_map(|model| &model.versions);
         versions.any(|other| {
-            other.is_served && version.is_none_or(|version| version == other.route.version)
+            other.is_visible(caller) && version.is_none_or(|version| version == other.route.version)
         })
     }
 }
@@ -92,7 +93,7 @@ impl<R> Version<R> {
     pub(super) fn route_by_prefix(
         &mut self,
         picked: usize,
-        tried: &RetryState,
+        tried: &RetryState<'_>,
         now_us: u64,
     ) -> usize {
         let is_candidate = |replica: &Replica<R>| {

@@ -1,14 +1,16 @@
 //! Routes requests by the latest routing table, and tracks in-flight requests across table updates.
 
 mod engines;
+mod split;
 
+use super::RequestTarget;
+use super::caller::{Caller, is_visible};
 use super::health::{Outcome, PeerHealth, ReplicaHealth, pick};
-use super::llm::{Prefix, PrefixIndex, Pressure};
+use super::llm::{ApiRoute, Prefix, PrefixIndex, Pressure};
 use super::options::RouteOptions;
 use super::probes::ProbeSchedule;
 use super::traffic::TrafficCounters;
-use super::{RequestTarget, round_robin};
-use platform_proto::http::{ModelRoute, ReplicaRoute, RouteTable, VersionRoute};
+use platform_proto::http::{Cohort, ModelRoute, ReplicaRoute, RouteTable, VersionRoute};
 use platform_spec::services::Engine;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,6 +40,8 @@ struct Table {
 struct Model<R> {
     is_served: bool,
     versions: Vec<Version<R>>,
+    /// Number of round-robin rounds with a canary.
+    round: u64,
 }
 
 #[derive(Debug)]
@@ -73,6 +77,12 @@ struct Replica<R> {
     is_scraping: bool,
 }
 
+impl<R> Replica<R> {
+    fn is_untried(&self, tried: &[u64]) -> bool {
+        self.is_served && !tried.contains(&self.number)
+    }
+}
+
 /// The replica selected for a request.
 #[derive(Debug)]
 pub struct Selection<R> {
@@ -93,13 +103,18 @@ pub struct Ticket {
     is_stream: bool,
     /// Set if the replica is an LLM engine.
     pub engine: Option<Engine>,
+    /// Set if the response counts in a canary's comparison of 4xx responses.
+    cohort: Option<Cohort>,
     replica: u64,
     table: u64,
 }
 
-/// The replicas on which the current request has already failed.
+/// What a request is routed by, and the replicas on which it has already failed.
 #[derive(Debug, Default)]
-pub struct RetryState {
+pub struct RetryState<'a> {
+    /// Without a caller, only unrestricted versions are selected.
+    caller: Option<&'a Caller>,
+    method: &'a str,
     replicas: Vec<u64>,
     /// The subset of `replicas` that may be retried later.
     postponed: Vec<u64>,
@@ -108,9 +123,11 @@ pub struct RetryState {
     prefix: Prefix,
 }
 
-impl RetryState {
-    pub fn with_prefix(prefix: Prefix) -> Self {
+impl<'a> RetryState<'a> {
+    pub fn new(caller: &'a Caller, method: &'a str, prefix: Prefix) -> Self {
         Self {
+            caller: Some(caller),
+            method,
             prefix,
             ..Self::default()
         }
@@ -214,6 +231,7 @@ impl<R: Clone> Routing<R> {
             let model = self.models.entry(Arc::clone(&name)).or_insert(Model {
                 is_served: true,
                 versions: Vec::new(),
+                round: 0,
             });
             model.update(&name, entry, &mut self.replica_counter, &mut resolve);
         }
@@ -241,76 +259,76 @@ impl<R: Clone> Routing<R> {
     pub fn choose(
         &mut self,
         target: &RequestTarget<'_>,
-        tried: &mut RetryState,
+        tried: &mut RetryState<'_>,
         now_us: u64,
     ) -> Result<Selection<R>, RouteError> {
         let Some((table, newest)) = self.tables.iter_mut().next_back() else {
             return Err(RouteError::NoTable);
         };
         let model = self.models.get_mut(target.model);
-        let Some(model) = model.filter(|model| model.is_served) else {
-            return Err(RouteError::NoModel(self.names()));
+        let Some(model) = model.filter(|model| model.is_visible(tried.caller)) else {
+            return Err(RouteError::NoModel(self.names(tried.caller)));
         };
         let position = model.choose(target.version, tried, now_us)?;
+        let cohort = model.cohort(target, tried);
         let version = &mut model.versions[position];
         let Some(replica) = version.pick(&tried.replicas, now_us) else {
             return Err(RouteError::AllTried);
         };
         let replica = version.route_by_prefix(replica, tried, now_us);
         newest.in_flight += 1;
-        Ok(version.begin(replica, *table, now_us, false))
-    }
-
-    /// Selects the replica `id`, unless it has failed this request or `target` no longer leads to its version.
-    pub fn choose_replica(
-        &mut self,
-        target: &RequestTarget<'_>,
-        id: &str,
-        tried: &RetryState,
-        now_us: u64,
-    ) -> Option<Selection<R>> {
-        let (table, newest) = self.tables.iter_mut().next_back()?;
-        let versions = self.models.get_mut(target.model)?.versions.iter_mut();
-        versions
-            .filter(|version| version.serves(target))
-            .find_map(|version| {
-                let replica = version.replicas.iter().position(|replica| {
-                    replica.is_served
-                        && replica.route.id == id
-                        && !tried.replicas.contains(&replica.number)
-                })?;
-                newest.in_flight += 1;
-                Some(version.begin(replica, *table, now_us, false))
-            })
+        let mut selection = version.begin(replica, *table, now_us, false);
+        selection.ticket.cohort = cohort;
+        Ok(selection)
     }
 
     /// Parses a request path by the rules of the deployment that it names, and returns the options that apply.
-    pub fn resolve<'a>(&self, path: &'a str) -> (RequestTarget<'a>, Option<Arc<RouteOptions>>) {
+    pub fn resolve<'a>(
+        &self,
+        path: &'a str,
+        caller: Option<&Caller>,
+    ) -> (RequestTarget<'a>, Option<Arc<RouteOptions>>) {
         let target = RequestTarget::parse_web_app(path);
-        match self.options(&target) {
+        match self.options(&target, caller) {
             Some(options) if options.is_web_app => (target, Some(options)),
+            // The `v1` of `/NAME/v1/rerank` is not a version of the deployment.
+            Some(options) if options.is_llm && ApiRoute::parse(target.rest).is_some() => {
+                (target, Some(options))
+            }
             _ => {
                 let target = RequestTarget::parse(path);
-                (target, self.options(&target))
+                (target, self.options(&target, caller))
             }
         }
     }
 
     /// Returns the options of the named version, or else of the version that gets the most traffic.
-    pub fn options(&self, target: &RequestTarget<'_>) -> Option<Arc<RouteOptions>> {
-        self.main_version(target)?.options.clone()
+    pub fn options(
+        &self,
+        target: &RequestTarget<'_>,
+        caller: Option<&Caller>,
+    ) -> Option<Arc<RouteOptions>> {
+        self.main_version(target, caller)?.options.clone()
     }
 
     /// Returns the version that a request must wake, if it is scaled to zero.
-    pub fn sleeping_version(&self, target: &RequestTarget<'_>) -> Option<u64> {
-        let version = self.main_version(target)?;
+    pub fn sleeping_version(
+        &self,
+        target: &RequestTarget<'_>,
+        caller: Option<&Caller>,
+    ) -> Option<u64> {
+        let version = self.main_version(target, caller)?;
         (version.serves(target) && version.route.asleep).then_some(version.route.version)
     }
 
-    fn main_version(&self, target: &RequestTarget<'_>) -> Option<&Version<R>> {
+    fn main_version(
+        &self,
+        target: &RequestTarget<'_>,
+        caller: Option<&Caller>,
+    ) -> Option<&Version<R>> {
         let versions = self.models.get(target.model)?.versions.iter();
         versions
-            .filter(|version| version.is_served)
+            .filter(|version| version.is_visible(caller))
             .max_by_key(|version| (version.serves(target), version.route.weight_percent))
     }
 
@@ -319,8 +337,11 @@ impl<R: Clone> Routing<R> {
         versions.any(|version| version.options.is_some())
     }
 
-    fn names(&self) -> Vec<String> {
-        let served = self.models.iter().filter(|(_, model)| model.is_served);
+    pub fn names(&self, caller: Option<&Caller>) -> Vec<String> {
+        let served = self
+            .models
+            .iter()
+            .filter(|(_, model)| model.is_visible(caller));
         served
             .take(MAX_LISTED)
             .map(|(name, _)| name.to_string())
@@ -367,6 +388,12 @@ impl<R: Clone> Routing<R> {
             version
                 .counters
                 .record(status, completion.latency_us, ticket.is_probe);
+            // A request that the client abandoned has a status, but no outcome.
+            if let Some(cohort) = ticket.cohort
+                && completion.outcome.is_some()
+            {
+                version.counters.record_cohort(cohort, status);
+            }
         }
         let peers = version.replicas.iter();
         let peers = peers.filter(|other| other.is_served && other.number != ticket.replica);
@@ -427,12 +454,26 @@ impl<R: Clone> Routing<R> {
     }
 
     /// Selects a replica to get a copy of a production request. `None` if no copy is due or its version is too busy.
-    pub fn shadow(&mut self, target: &RequestTarget<'_>, now_us: u64) -> Option<Selection<R>> {
+    pub fn shadow(
+        &mut self,
+        target: &RequestTarget<'_>,
+        caller: Option<&Caller>,
+        now_us: u64,
+    ) -> Option<Selection<R>> {
         let (table, newest) = self.tables.iter_mut().next_back()?;
         let model = self.models.get_mut(target.model)?;
+        if !model
+            .versions
+            .iter()
+            .any(|version| version.serves(target) && version.is_visible(caller))
+        {
+            return None;
+        }
         let mut versions = model.versions.iter_mut();
         let version = versions.find(|version| {
-            target.version.is_none() && version.is_served && version.route.shadow_percent > 0
+            target.version.is_none()
+                && version.is_visible(caller)
+                && version.route.shadow_percent > 0
         })?;
         version.shadow_credit += version.route.shadow_percent;
         if version.shadow_credit < 100 {
@@ -530,6 +571,16 @@ impl<R: Clone> Routing<R> {
 }
 
 impl<R: Clone> Model<R> {
+    fn is_visible(&self, caller: Option<&Caller>) -> bool {
+        let mut served = self
+            .versions
+            .iter()
+            .filter(|version| version.is_served)
+            .peekable();
+        self.is_served
+            && (served.peek().is_none() || served.any(|version| version.is_visible(caller)))
+    }
+
     fn update(
         &mut self,
         name: &Arc<str>,
@@ -573,11 +624,12 @@ impl<R: Clone> Model<R> {
     fn choose(
         &mut self,
         pinned: Option<u64>,
-        tried: &mut RetryState,
+        tried: &mut RetryState<'_>,
         now_us: u64,
     ) -> Result<usize, RouteError> {
+        let caller = tried.caller;
         let served = |versions: &[Version<R>]| -> Vec<u64> {
-            let served = versions.iter().filter(|version| version.is_served);
+            let served = versions.iter().filter(|version| version.is_visible(caller));
             served
                 .map(|version| version.route.version)
                 .take(MAX_LISTED)
@@ -586,8 +638,8 @@ impl<R: Clone> Model<R> {
         let previous = tried.last.as_ref().map(|(ticket, _)| ticket.version);
         if let Some(number) = pinned.or(previous) {
             let mut versions = self.versions.iter();
-            let position =
-                versions.position(|version| version.is_served && version.route.version == number);
+            let position = versions
+                .position(|version| version.is_visible(caller) && version.route.version == number);
             match position {
                 Some(position) if self.versions[position].has_untried(&tried.replicas) => {
                     return Ok(position);
@@ -609,13 +661,7 @@ impl<R: Clone> Model<R> {
         }
         let picked = match pinned {
             Some(_) => None,
-            None => round_robin::next(self.versions.iter_mut().map(|version| round_robin::Share {
-                weight: match version.is_served && version.has_untried(&tried.replicas) {
-                    true => version.route.weight_percent,
-                    false => 0,
-                },
-                credit: &mut version.credit,
-            })),
+            None => self.pick_by_weight(tried),
         };
         picked.ok_or_else(|| match tried.replicas.is_empty() {
             true => RouteError::NotReady(served(&self.versions)),
@@ -689,6 +735,15 @@ impl<R: Clone> Version<R> {
         }
     }
 
+    /// Returns whether the version is served to this caller.
+    fn is_visible(&self, caller: Option<&Caller>) -> bool {
+        self.is_served && is_visible(&self.route, caller)
+    }
+
+    fn can_take(&self, tried: &RetryState<'_>) -> bool {
+        self.is_visible(tried.caller) && self.has_untried(&tried.replicas)
+    }
+
     fn is_web_app(&self) -> bool {
         self.options
             .as_ref()
@@ -701,7 +756,7 @@ impl<R: Clone> Version<R> {
 
     fn has_untried(&self, tried: &[u64]) -> bool {
         let mut replicas = self.replicas.iter();
-        replicas.any(|replica| replica.is_served && !tried.contains(&replica.number))
+        replicas.any(|replica| replica.is_untried(tried))
     }
 
     fn pick(&mut self, tried: &[u64], now_us: u64) -> Option<usize> {
@@ -709,8 +764,7 @@ impl<R: Clone> Version<R> {
         self.cursor = (self.cursor + 1) % count.max(1);
         let rotation = (self.cursor..count).chain(0..self.cursor);
         let eligible = rotation.map(|position| (position, &self.replicas[position]));
-        let eligible =
-            eligible.filter(|(_, replica)| replica.is_served && !tried.contains(&replica.number));
+        let eligible = eligible.filter(|(_, replica)| replica.is_untried(tried));
         pick(
             eligible.map(|(position, replica)| (position, &replica.health)),
             now_us,
@@ -732,6 +786,7 @@ impl<R: Clone> Version<R> {
                 is_probe,
                 is_stream: false,
                 engine,
+                cohort: None,
                 replica: replica.number,
                 table,
             },

@@ -378,3 +378,64 @@ proptest! {
         prop_assert_eq!(counted, ended);
     }
 }
+
+#[test]
+fn canary_gets_its_share_of_a_client_that_alternates_good_and_bad_requests() {
+    let caller = Caller::new("nlp".into(), "ana".into(), None);
+    for percent in [10, 50] {
+        let mut routing = routing(&[
+            (1, 100 - percent, false, &["a"]),
+            (2, percent, true, &["b"]),
+        ]);
+        for id in 0..2_000 {
+            // Requests that name a version are not compared.
+            for path in [format!("/churn/items/{id}"), "/churn/v2".to_owned()] {
+                let mut tried = RetryState::new(&caller, "POST", Prefix::default());
+                let selection = routing
+                    .choose(&RequestTarget::parse(&path), &mut tried, 0)
+                    .unwrap();
+                routing.end(&selection.ticket, completed([200, 422][id % 2]), 0);
+            }
+        }
+
+        let report = crate::core::cohort_report(&routing.take_counts());
+        let [_, canary] = &report[..] else {
+            panic!("{report:?}")
+        };
+        let total = canary.accepted + canary.rejected;
+        assert_eq!(total, u64::from(percent) * 20);
+        assert!(
+            (40..60).contains(&(canary.rejected * 100 / total)),
+            "{canary:?}"
+        );
+    }
+}
+
+#[test]
+fn restricted_version_gets_no_requests_or_copies_from_other_tenants() {
+    use platform_spec::Role;
+    let mut table = table(1, &[(1, 50, false, &["a"]), (2, 50, true, &["b"])]);
+    table.models[0].versions[1].allowed_tenants = Some(vec!["nlp".to_owned()]);
+    table.models[0].versions[1].shadow_percent = 100;
+    let mut routing = Routing::default();
+    routing.update(table, |replica| Some(replica.id.clone()));
+
+    let target = RequestTarget::parse("/churn");
+    for (tenant, role, is_allowed) in [
+        ("nlp", Role::Viewer, true),
+        ("ads", Role::TenantAdmin, false),
+        ("ads", Role::PlatformAdmin, true),
+    ] {
+        let caller = Caller::new(tenant.into(), "ana".into(), Some(role));
+        let mut tried = RetryState::new(&caller, "POST", Prefix::default());
+        let reached = [
+            routing.shadow(&target, Some(&caller), 0).is_some(),
+            routing.choose_replica(&target, "b", &tried, 0).is_some(),
+            routing
+                .choose(&RequestTarget::parse("/churn/v2"), &mut tried, 0)
+                .is_ok(),
+            (0..4).any(|_| routing.choose(&target, &mut tried, 0).unwrap().upstream == "b"),
+        ];
+        assert_eq!(reached, [is_allowed; 4], "{caller:?}");
+    }
+}

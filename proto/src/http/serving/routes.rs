@@ -37,6 +37,9 @@ pub struct WorkspaceRoute {
 /// Request header with which a gateway says that it can route services. Older coordinators would reject a parameter.
 pub const ROUTES_SERVICES_HEADER: &str = "x-platform-routes-services";
 
+/// Request header with which a gateway says that it enforces [`VersionRoute::allowed_tenants`].
+pub const ROUTES_ACCESS_HEADER: &str = "x-platform-routes-access";
+
 /// Long-poll timeout for a change to the [`RouteTable`].
 pub const ROUTES_WAIT_MS: u64 = 20_000;
 
@@ -82,6 +85,12 @@ pub struct VersionRoute {
     /// Origins whose pages may call this version, such as `https://app.example.com`, or `*` for all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cors_origins: Vec<String>,
+    /// Tenants that may call this version, including sub-tenants. Absent: all. Platform administrators always may.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub allowed_tenants: Option<Vec<String>>,
+    /// Maximum size of a request body, in bytes. Absent: 64 MiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_body_bytes: Option<u64>,
     /// Replicas that are ready.
     pub replicas: Vec<ReplicaRoute>,
 }

@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The part of a traffic report that is about language models.
+/// The part of a traffic report that is about language models and canaries. Unknown fields are ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct UsageReport {
@@ -19,6 +19,37 @@ pub struct UsageReport {
     pub tokens: Vec<TokenBatch>,
     /// Whether the gateway is stopping, and so cannot send `tokens` later.
     pub stopping: bool,
+    /// Responses since the last report, of the deployments that have a canary.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cohorts: Vec<CohortTraffic>,
+}
+
+/// A class of similar requests, within which a canary's share of 4xx responses is compared with production's.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+pub struct Cohort {
+    /// Hash of the caller's tenant and name.
+    pub caller: u16,
+    /// Hash of the method and the start of the path.
+    pub route: u16,
+    /// The canary's weight when the requests were routed. `null` if a session chose the version.
+    pub canary_percent: Option<u32>,
+}
+
+/// One version's responses to one cohort.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CohortTraffic {
+    /// Name of the deployment.
+    pub model: String,
+    /// Version of the deployment.
+    pub version: u64,
+    /// The class of requests.
+    pub cohort: Cohort,
+    /// Responses from replicas with a status below 400.
+    pub accepted: u64,
+    /// Responses from replicas with a 4xx status.
+    pub rejected: u64,
 }
 
 /// The load of one engine, from its own metrics.
@@ -53,6 +84,9 @@ pub struct TrafficReceipt {
     pub tokens_stored: bool,
     /// Tokens that other gateways have counted since this gateway's last report.
     pub spent_elsewhere: Vec<CallerTokens>,
+    /// URL of the console, where the visitor of a web app can sign in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub console_url: Option<String>,
 }
 
 /// A deployment's tokens by caller, and its limits.
