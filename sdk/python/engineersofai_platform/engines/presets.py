@@ -7,21 +7,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from .._errors import PlatformError, notify
+from . import parsers
 from .gpus import Gpu
 
-# vLLM's parser for tool calls, by a mark in the chat template. The first match counts.
-TOOL_PARSERS = {
-    "<|channel|>": "openai",
-    "<|tool_calls_section_begin|>": "kimi_k2",
-    "<seed:tool_call>": "seed_oss",
-    "<minimax:tool_call>": "minimax_m2",
-    "<|tool_call>": "gemma4",
-    "[TOOL_CALLS]": "mistral",
-    "<arg_key>": "glm45",
-    "<parameter=": "qwen3_coder",
-    "<tool_call>": "hermes",
-    "<|start_header_id|>ipython": "llama3_json",
-}
 # The values that vLLM's --max-lora-rank accepts.
 LORA_RANKS = (8, 16, 32, 64, 128, 256, 320, 512)
 # SGLang's static fraction leaves out activations and CUDA graphs.
@@ -82,12 +70,17 @@ def vllm(replica: Replica) -> Command:
             arguments += ["--tokenizer", str(tokenizer)]
     else:
         arguments += ["--served-model-name", replica.name]
+
+    tool_parser, reasoning_parser = parsers.choose(tokenizer)
+    if reasoning_parser:
+        arguments += ["--reasoning-parser", reasoning_parser]
     if any(flag.replace("_", "-").partition("=")[0] == "--tool-call-parser" for flag in replica.flags):
         arguments += ["--enable-auto-tool-choice"]
-    elif parser := _tool_parser(tokenizer):
-        arguments += ["--enable-auto-tool-choice", "--tool-call-parser", parser]
+    elif tool_parser:
+        arguments += ["--enable-auto-tool-choice", "--tool-call-parser", tool_parser]
     else:
         notify('the chat template has no known tool format; for tool_choice="auto", pass --tool-call-parser NAME')
+
     shares = [(gpu.budget_mib, gpu.total_mib) for gpu in replica.gpus]
     return Command(arguments, _fraction("--gpu-memory-utilization", shares), {"VLLM_NO_USAGE_STATS": "1"})
 
@@ -96,6 +89,11 @@ def sglang(replica: Replica) -> Command:
     arguments = ["sglang", "serve", "--model-path", str(replica.model), "--served-model-name", replica.name]
     arguments += ["--host", "127.0.0.1", "--port", replica.environment["PORT"]]
     arguments += ["--enable-metrics", "--enable-cache-report", "--tool-call-parser", "auto"]
+    # SGLang would also choose a parser for a template that only mentions <think>.
+    _, reasoning_parser = parsers.choose(replica.model)
+    if reasoning_parser:
+        arguments += ["--reasoning-parser", "auto"]
+
     # Unlike vLLM's, this is a fraction of the free memory. On a whole GPU, SGLang's own choice is better.
     capped = [gpu for gpu in replica.gpus if gpu.is_capped]
     shares = [(min(gpu.budget_mib, gpu.free_mib) - _SGLANG_WORKING_MIB, gpu.free_mib) for gpu in capped]
@@ -138,13 +136,3 @@ def _lora_rank(adapter: Path) -> int:
     if rank > LORA_RANKS[-1]:
         raise PlatformError(f"the adapter has rank {rank}, and vLLM supports {LORA_RANKS[-1]}; merge it into its base")
     return next(allowed for allowed in LORA_RANKS if allowed >= rank)
-
-
-def _tool_parser(folder: Path) -> str | None:
-    for name in ("chat_template.jinja", "chat_template.json", "tokenizer_config.json"):
-        if (path := folder / name).exists():
-            content = path.read_bytes()
-            # Only the template counts: a vocabulary may have tool tokens that the model never uses.
-            template = str(json.loads(content).get("chat_template")) if path.suffix == ".json" else content.decode()
-            return next((parser for mark, parser in TOOL_PARSERS.items() if mark in template), None)
-    return None

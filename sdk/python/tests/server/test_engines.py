@@ -53,6 +53,38 @@ def test_tool_parser_follows_the_chat_template(tmp_path, template, flags, parser
     assert (found.get("--tool-call-parser"), "--enable-auto-tool-choice" in found) == (parser, parser is not None)
 
 
+PROMPT = "{{ content.split('</think>')[-1] }}{% if add_generation_prompt %}assistant"
+DEEPSEEK_TOKENS = ["</think>", "<\uff5ctool▁calls▁begin\uff5c>"]
+
+
+@pytest.mark.parametrize(
+    ("template", "tokens", "tool", "reasoning"),
+    [
+        (PROMPT + "{% if enable_thinking is false %}<think></think>", ["</think>"], None, "qwen3"),
+        (PROMPT + "{% if enable_thinking is true %}<think>", ["</think>"], None, "deepseek_v3"),
+        ("<think>" + PROMPT, ["</think>"], None, None),
+        (PROMPT + "<think></think>", ["</think>"], None, None),
+        (PROMPT + "<think>", [], None, None),
+        (f"tool▁sep ```json {PROMPT}<think>", DEEPSEEK_TOKENS, "deepseek_v3", "deepseek_r1"),
+        (f"tool▁sep ```json {PROMPT}<think>", ["</think>"], None, "deepseek_r1"),
+        ("{% if not thinking is defined %} tool▁sep", DEEPSEEK_TOKENS, "deepseek_v31", "deepseek_v3"),
+    ],
+)
+def test_parsers_need_the_template_and_its_tokens(tmp_path, template, tokens, tool, reasoning):
+    (tmp_path / "chat_template.jinja").write_text(template, "utf-8")
+    (tmp_path / "tokenizer.json").write_text(json.dumps({"added_tokens": [{"content": token} for token in tokens]}))
+
+    found = effective("vllm", tmp_path, [WHOLE])
+    assert (found.get("--tool-call-parser"), found.get("--reasoning-parser")) == (tool, reasoning)
+    assert effective("sglang", tmp_path, [WHOLE]).get("--reasoning-parser") == (reasoning and "auto")
+
+
+def test_model_type_decides_without_a_template_and_flags_override_it(tmp_path):
+    (tmp_path / "config.json").write_text('{"model_type": "deepseek_v4"}')
+    found = effective("vllm", tmp_path, [WHOLE], "--reasoning-parser mine")
+    assert (found["--tool-call-parser"], found["--reasoning-parser"]) == ("deepseek_v4", "mine")
+
+
 def test_deployment_name_selects_the_adapter(tmp_path):
     (tmp_path / "adapter_config.json").write_text('{"r": 8, "rank_pattern": {"q_proj": 48}}')
     found = effective("vllm", tmp_path / "base", [WHOLE], adapter=tmp_path)
