@@ -63,6 +63,10 @@ pub enum Defect {
     ReuseUnnoticed,
     /// An upload of a deleted file leaves its tombstone in place.
     TombstoneKept,
+    /// The cluster stays on the rules of feature level 21, under which a replacement replica is a new batch run.
+    ReplicasAsBatchRuns,
+    /// The leader notifies nobody of a lasting outage.
+    OutageNotNotified,
 }
 
 impl Defect {

@@ -90,12 +90,41 @@ impl World {
             | SimEvent::Machine(..)
             | SimEvent::RequestTimeout { .. }
             | SimEvent::Users
+            | SimEvent::Owners
+            | SimEvent::CheckRecovery
             | SimEvent::Watch
             | SimEvent::WatchRequest { .. }
             | SimEvent::WatchUpdate { .. }
             | SimEvent::InjectFault => return None,
         };
         Some(line)
+    }
+
+    /// Logs who holds the GPUs and who waits for them.
+    pub fn log_live_runs(&mut self) {
+        let state = &self.oracle.reference;
+        let nodes = state
+            .nodes()
+            .iter()
+            .map(|(name, node)| format!("{name}: {:?}, {:?}", node.condition, node.faults));
+        let runs = state.live().iter().map(|id| {
+            let run = &state.runs()[id];
+            let grants = run.live_ranks().flat_map(|rank| &rank.devices);
+            format!(
+                "{id} ({} of {}, {} milli-GPUs, preemptible: {}, precedence: {:?}) holds {}",
+                run.spec.name,
+                run.tenant,
+                run.spec.gpu_milli(),
+                run.spec.preemptible,
+                run.spec.precedence(),
+                list(grants.map(|grant| grant.device.to_string()).collect())
+            )
+        });
+
+        let lines: Vec<String> = nodes.chain(runs).collect();
+        for line in lines {
+            self.log_line(|| line);
+        }
     }
 
     /// Formats a fault, such as `network partitions: member 2, node-1`.

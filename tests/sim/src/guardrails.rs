@@ -1,56 +1,59 @@
-//! Tracks quotas and hard budgets (invariants I9 and I13) independently of the state machine that must enforce them.
+//! Tracks quotas, hard budgets and policies (invariants I9 and I13) independently of the state machine that must
+//! enforce them.
 //!
 //! Only changes made by users count, recognized by their idempotency key. A coordinator's own commands are ignored.
 
-use coordinator_core::budgets::BudgetScope;
-use coordinator_core::commands;
-use coordinator_core::commands::{Command, Entry, QuotaChange};
+use crate::releases::Releases;
+use coordinator_core::budgets::{Budget, BudgetScope};
+use coordinator_core::commands::{self, Command, Entry, QuotaChange};
+use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::{Event, State};
 use platform_spec::TenantName;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Quotas and budgets as set by users.
+/// Quotas, budgets and replica counts as set by users.
 #[derive(Default)]
 pub struct Guardrails {
     quotas: BTreeMap<TenantName, QuotaChange>,
-    /// Name of each tenant's exhausted budget, as of the last applied command.
-    exhausted_budgets: BTreeMap<TenantName, String>,
+    /// Each tenant's exhausted budget, as of the last applied command.
+    pub exhausted_budgets: BTreeMap<TenantName, Budget>,
+    pub releases: Releases,
     /// Idempotency keys already applied, used to ignore retries.
     applied_keys: BTreeSet<String>,
 }
 
 impl Guardrails {
-    /// Checks a command's placements against the quotas and budgets, then records any quota or budget that it sets.
+    pub fn quota_milli(&self, tenant: &TenantName) -> Option<u64> {
+        self.quotas.get(tenant)?.gpu_milli
+    }
+
+    /// Records what a command sets, and checks the runs that it creates or places.
     pub fn check(
         &mut self,
         state: &State,
         entry: &Entry,
         events: &[Event],
     ) -> Option<(&'static str, String)> {
-        let violation = self.check_placements(state, events);
         let is_rejected = matches!(events, [Event::Rejected { .. }]);
         let key = entry.idempotency_key.as_ref().filter(|_| !is_rejected);
-        if key.is_some_and(|key| self.applied_keys.insert(key.clone())) {
-            match &entry.command {
-                Command::SetQuota(change) if change.gpu_milli.is_none() => {
-                    self.quotas.remove(&change.tenant);
-                }
-                Command::SetQuota(change) => {
-                    self.quotas.insert(change.tenant.clone(), change.clone());
-                }
-                Command::RemoveBudget(commands::RemoveBudget { name }) => {
-                    self.exhausted_budgets.retain(|_, budget| budget != name)
-                }
-                _ => {}
-            }
+        let is_retry = key.is_some_and(|key| !self.applied_keys.insert(key.clone()));
+        if key.is_some() && !is_retry {
+            self.record(&entry.command);
         }
+        self.releases.update(state);
+        let violation = if is_retry {
+            None
+        } else {
+            self.check_events(state, events)
+        };
+
         for account in state.budgets() {
             let BudgetScope::Tenant(tenant) = &account.budget.scope else {
                 continue;
             };
             if account.blocks_runs() {
-                let name = account.budget.name.clone();
-                self.exhausted_budgets.insert(tenant.clone(), name);
+                self.exhausted_budgets
+                    .insert(tenant.clone(), account.budget.clone());
             } else {
                 self.exhausted_budgets.remove(tenant);
             }
@@ -58,48 +61,105 @@ impl Guardrails {
         violation
     }
 
-    fn check_placements(&self, state: &State, events: &[Event]) -> Option<(&'static str, String)> {
-        let mut checked_tenants = BTreeSet::new();
-        // Check only each tenant's last placement, because the state shows usage only after the whole command.
-        for event in events.iter().rev() {
-            let Event::RunPlaced { run } = event else {
-                continue;
-            };
-            let run = state.runs().get(run)?;
-            let (id, tenant) = (run.id, &run.tenant);
-            if !checked_tenants.insert(tenant) || run.held_milli() == 0 {
-                continue;
+    fn record(&mut self, command: &Command) {
+        match command {
+            Command::SetQuota(change) if change.gpu_milli.is_none() => {
+                self.quotas.remove(&change.tenant);
             }
-            if let Some(budget) = self.exhausted_budgets.get(tenant) {
-                let checked_tenants =
-                    format!("{id} of {tenant} started although budget {budget} is exhausted");
-                return Some(("I13", checked_tenants));
+            Command::SetQuota(change) => {
+                self.quotas.insert(change.tenant.clone(), change.clone());
             }
-            let Some(quota_entry) = self.quotas.get(tenant) else {
-                continue;
-            };
-            let runs = state.active_runs().filter(|other| other.tenant == *tenant);
-            let used_milli: u64 = runs.map(|other| other.held_milli()).sum();
-            let attempt = run.last_attempt()?;
-            if quota_entry
-                .limit_milli
-                .is_some_and(|limit| used_milli > limit)
-            {
-                let checked_tenants = format!(
-                    "{id} raises the usage of {tenant} to {used_milli} milli-GPUs, above the limit in {quota_entry:?}"
-                );
-                return Some(("I9", checked_tenants));
-            }
-            if quota_entry
-                .gpu_milli
-                .is_some_and(|quota| used_milli > quota)
-                && attempt.borrowed_milli == 0
-            {
-                let checked_tenants =
-                    format!("{id} of {tenant} exceeds the quota but is not recorded as borrowing");
-                return Some(("I9", checked_tenants));
-            }
+            Command::RemoveBudget(commands::RemoveBudget { name }) => self
+                .exhausted_budgets
+                .retain(|_, budget| budget.name != *name),
+            other => self.releases.record(other),
         }
-        None
+    }
+
+    fn check_events(&self, state: &State, events: &[Event]) -> Option<(&'static str, String)> {
+        let mut placed_tenants = BTreeSet::new();
+        events.iter().rev().find_map(|event| match event {
+            Event::RunQueued {
+                run, again: false, ..
+            } => Some(("I13", self.check_tags(state, state.runs().get(run)?)?)),
+            Event::RunPlaced { run } => {
+                let run = state.runs().get(run).filter(|run| run.held_milli() > 0)?;
+                let is_last = placed_tenants.insert(&run.tenant);
+                if let Some(message) = self.check_budget_and_cap(state, run) {
+                    return Some(("I13", message));
+                }
+                Some(("I9", self.check_quota(state, run, is_last)?))
+            }
+            _ => None,
+        })
+    }
+
+    /// Checks a run that a deployment has created. Users check the responses to their own submissions.
+    fn check_tags(&self, state: &State, run: &Run) -> Option<String> {
+        run.spec.serving?;
+        let missing = state
+            .policy()
+            .required_tags
+            .keys()
+            .find(|tag| !run.spec.tags.contains_key(*tag))?;
+        (!self.releases.is_replacement(state, run, |_| true)).then(|| {
+            format!(
+                "{} replaces no replica, but was admitted without the tag {missing}",
+                run.id
+            )
+        })
+    }
+
+    fn check_budget_and_cap(&self, state: &State, run: &Run) -> Option<String> {
+        let id = run.id;
+        let is_replacement = self
+            .releases
+            .is_replacement(state, run, |other| other.phase == RunPhase::Active);
+        if let Some(budget) = self.exhausted_budgets.get(&run.tenant)
+            && (budget.stop_production || !is_replacement)
+        {
+            return Some(format!(
+                "{id} started although budget {} is exhausted",
+                budget.name
+            ));
+        }
+
+        let cap_mib = state
+            .policy()
+            .gpu_memory_cap_mib(run.spec.model.as_ref()?)?;
+        let mut grants = run.live_ranks().flat_map(|rank| &rank.devices);
+        (!is_replacement && grants.any(|grant| grant.memory_mib > cap_mib))
+            .then(|| format!("{id} started above its model's cap of {cap_mib} MiB"))
+    }
+
+    /// The state shows usage only after the whole command, so borrowing is checked for a tenant's last placement only.
+    fn check_quota(&self, state: &State, run: &Run, is_last: bool) -> Option<String> {
+        let (id, tenant) = (run.id, &run.tenant);
+        let entry = self.quotas.get(tenant)?;
+        let quota_milli = entry.gpu_milli?;
+        let runs = || state.active_runs().filter(|other| other.tenant == *tenant);
+
+        let used_milli: u64 = runs().map(Run::held_milli).sum();
+        if entry.limit_milli.is_some_and(|limit| used_milli > limit) {
+            return Some(format!(
+                "{id} raises the usage of {tenant} to {used_milli} milli-GPUs, above the limit in {entry:?}"
+            ));
+        }
+
+        let fixed_milli: u64 = runs()
+            .filter(|other| !other.spec.preemptible)
+            .map(Run::held_milli)
+            .sum();
+        if !run.spec.preemptible && fixed_milli > quota_milli {
+            return Some(format!(
+                "{id} raises the non-preemptible usage of {tenant} to {fixed_milli} milli-GPUs, above the quota in {entry:?}"
+            ));
+        }
+
+        // Next to production, it is the tenant's preemptible runs that borrow.
+        let has_first_call = run.spec.serving.is_some() && !run.spec.preemptible;
+        let must_borrow = is_last && used_milli > quota_milli && !has_first_call;
+        (must_borrow && run.last_attempt()?.borrowed_milli == 0)
+            .then(|| format!("{id} of {tenant} exceeds the quota but is not recorded as borrowing"))
     }
 }

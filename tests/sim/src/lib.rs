@@ -2,8 +2,8 @@
 //!
 //! The Raft replica, state machine, scheduler, leader logic, agent core and message conversions are production code.
 //! Disks, network, clocks, processes and users are simulated. After every command, an oracle checks the invariants of
-//! ARCHITECTURE.md against a reference state. Once the faults heal, all runs must finish. Injected defects ([`Defect`])
-//! verify that the simulator detects bugs.
+//! ARCHITECTURE.md against a reference state. Once the faults heal, production must recover and all runs must finish.
+//! Injected defects ([`Defect`]) verify that the simulator detects bugs.
 //!
 //! The tokio I/O layers are not included. Their order of operations is reimplemented here, and the end-to-end tests
 //! cover the real ones.
@@ -16,6 +16,8 @@ mod guardrails;
 mod ledger;
 mod network;
 mod oracle;
+mod recovery;
+mod releases;
 mod state;
 mod timing;
 mod world;

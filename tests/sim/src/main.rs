@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Instant;
 
-const MAX_VIOLATIONS_SHOWN: usize = 10;
+const MAX_VIOLATIONS_SHOWN: usize = 100;
 
 /// Run deterministic cluster simulations, one per seed.
 #[derive(Parser)]

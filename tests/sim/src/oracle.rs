@@ -6,6 +6,7 @@
 
 use crate::guardrails::Guardrails;
 use crate::ledger::Ledger;
+use crate::recovery::{Recovery, unexplained_shortage};
 use agent_core::{GrantedDevice, Key};
 use coordinator_core::commands::{Command, Entry as Agreed};
 use coordinator_core::state::{Event, State};
@@ -53,7 +54,8 @@ pub struct Oracle {
     applied_index: u64,
     /// Hashes of the `reference` state, taken every `FULL_CHECK_INTERVAL` log entries, by log index.
     digests: BTreeMap<u64, [u8; 32]>,
-    guardrails: Guardrails,
+    pub guardrails: Guardrails,
+    pub recovery: Recovery,
     /// Usage per tenant up to `counted_us`, in milli-GPU microseconds.
     held: BTreeMap<TenantName, u128>,
     holding_milli: BTreeMap<TenantName, u64>,
@@ -119,6 +121,9 @@ impl Oracle {
             {
                 self.record_violation(at_us, invariant, message);
             }
+            if let Some(message) = unexplained_shortage(&self.reference, &self.guardrails) {
+                self.record_violation(at_us, "I15", message);
+            }
             self.check_idempotency(at_us, &committed, &events);
             self.history.insert(next, events);
             self.check_freed(at_us, &committed.command);
@@ -178,7 +183,9 @@ impl Oracle {
         let key = committed.idempotency_key.as_deref().unwrap_or_default();
         let call: Vec<&str> = key.split('-').take(2).collect();
         for event in events {
+            // Any command can also make a deployment queue replicas.
             if let Event::RunQueued { run, .. } = event
+                && self.reference.runs()[run].spec.serving.is_none()
                 && let Command::Submit(_) = committed.command
             {
                 let before = self.run_by_call.insert(call.join("-"), *run);

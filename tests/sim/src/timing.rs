@@ -5,8 +5,8 @@ use std::time::Duration;
 /// Duration of the fault injection phase, after which all faults heal.
 pub const FAULT_PHASE_US: u64 = 45_000_000;
 
-/// Time by which all runs must have finished.
-pub const DEADLINE_US: u64 = FAULT_PHASE_US + 400_000_000;
+/// Maximum duration of each stage after the faults. By the end of the last, all runs must have finished.
+pub const STAGE_TIMEOUT_US: u64 = 400_000_000;
 
 /// The wall clock when a simulation begins.
 pub const EPOCH_US: u64 = 1_800_000_000_000_000;

@@ -11,9 +11,10 @@ use crate::state::coordinators::{Member, MemberEvent};
 use crate::state::faults::Fault;
 use crate::state::files::Files;
 use crate::state::nodes::{AgentMessage, CoordinatorMessage, Machine, MachineEvent, Session};
+use crate::state::serving::{Serving, Stage};
 use crate::state::users::{Call, Request, Response};
 use crate::state::watchers::{WatchUpdate, Watcher};
-use crate::timing::{DEADLINE_US, FAULT_PHASE_US};
+use crate::timing::{FAULT_PHASE_US, STAGE_TIMEOUT_US};
 use crate::{Defect, Violation};
 use fastrand::Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -21,7 +22,7 @@ use std::time::{Duration, Instant};
 
 pub const MEMBERS: usize = 3;
 pub const MACHINES: usize = 4;
-const MAX_LOG_LINES: usize = 400;
+const MAX_LOG_LINES: usize = 2_000;
 
 /// An entry in the simulation's event queue.
 #[derive(Debug)]
@@ -43,6 +44,9 @@ pub enum SimEvent {
     ToAgent(u64, CoordinatorMessage),
     /// A user issues a new request.
     Users,
+    /// The owner of a deployment issues a request, or replicas fail.
+    Owners,
+    CheckRecovery,
     Call {
         member: usize,
         call: usize,
@@ -115,6 +119,9 @@ pub struct World {
     pub watcher: Watcher,
     pub ledger: Ledger,
     pub files: Files,
+    pub serving: Serving,
+    /// Time by which the current stage must end.
+    pub deadline_us: u64,
     pub oracle: Oracle,
     pub faults: BTreeMap<&'static str, u64>,
     /// Resume time of each paused process.
@@ -155,6 +162,8 @@ impl World {
             watcher: Watcher::default(),
             ledger: Ledger::default(),
             files: Files::new(seed),
+            serving: Serving::default(),
+            deadline_us: FAULT_PHASE_US + STAGE_TIMEOUT_US,
             oracle: Oracle::new(1),
             faults: BTreeMap::new(),
             paused: BTreeMap::new(),
@@ -169,6 +178,8 @@ impl World {
         for machine in 0..MACHINES {
             world.schedule(0, SimEvent::AgentStart(machine));
         }
+        world.plan_setup();
+        world.schedule(1_000_000, SimEvent::Owners);
         world.schedule(1_500_000, SimEvent::Users);
         world.schedule(1_500_000, SimEvent::Watch);
         world.schedule(3_000_000, SimEvent::InjectFault);
@@ -191,7 +202,10 @@ impl World {
             self.trace_event(&event);
             self.dispatch(event);
             self.step_files();
-            if self.has_healed && self.event_count.is_multiple_of(64) && self.is_done() {
+            if self.serving.stage == Stage::CleanUp
+                && self.event_count.is_multiple_of(64)
+                && self.is_done()
+            {
                 let members = self
                     .members
                     .iter()
@@ -201,7 +215,7 @@ impl World {
                     .check_final_state(self.now_us, &self.ledger, states);
                 break;
             }
-            if self.now_us > DEADLINE_US {
+            if self.now_us > self.deadline_us {
                 if !self.are_files_replicated() {
                     self.oracle
                         .record_violation(self.now_us, "I14", "files stay under-replicated");
@@ -233,7 +247,7 @@ impl World {
     /// Returns whether all calls and runs have finished, the outbox is exported, and all members have caught up.
     fn is_done(&self) -> bool {
         let reference = &self.oracle.reference;
-        self.calls.iter().all(|call| call.is_complete)
+        self.are_calls_complete()
             && reference.live().is_empty()
             && reference.outbox().is_empty()
             && self.is_membership_converged()
@@ -245,6 +259,15 @@ impl World {
                     .as_ref()
                     .is_some_and(|running| running.replica.state().index() == reference.index())
             })
+    }
+
+    pub fn are_calls_complete(&self) -> bool {
+        self.calls.iter().all(|call| call.is_complete)
+    }
+
+    /// Counts a fault or another notable event for the summary.
+    pub fn count(&mut self, kind: &'static str) {
+        *self.faults.entry(kind).or_default() += 1;
     }
 
     /// Describes the work that is still outstanding after all runs have ended.
@@ -313,6 +336,8 @@ impl World {
             }
             SimEvent::ToAgent(session, message) => self.deliver_to_agent(session, message),
             SimEvent::Users => self.step_users(),
+            SimEvent::Owners => self.step_owners(),
+            SimEvent::CheckRecovery => self.check_recovery(),
             SimEvent::Call {
                 member,
                 call,

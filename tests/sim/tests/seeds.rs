@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 const MAX_SEEDS_PER_DEFECT: u64 = 100;
 /// All invariants except I8 (metric points), which needs the tracking store.
-const CHECKED_INVARIANTS: [&str; 13] = [
-    "I1", "I2", "I3", "I4", "I5", "I6", "I7", "I9", "I10", "I11", "I12", "I13", "I14",
+const CHECKED_INVARIANTS: [&str; 14] = [
+    "I1", "I2", "I3", "I4", "I5", "I6", "I7", "I9", "I10", "I11", "I12", "I13", "I14", "I15",
 ];
 
 #[test]
@@ -59,6 +59,25 @@ fn injected_defects_are_detected_and_cover_every_invariant() {
     for invariant in CHECKED_INVARIANTS {
         assert!(broken.contains(invariant), "no defect breaks {invariant}");
     }
+}
+
+#[test]
+fn production_does_not_recover_under_the_rules_of_level_21() {
+    let outcomes = simulate_all(
+        1..MAX_SEEDS_PER_DEFECT + 1,
+        Some(Defect::ReplicasAsBatchRuns),
+        true,
+    );
+    let violation = outcomes
+        .into_iter()
+        .find_map(|outcome| outcome.violation)
+        .expect("a violation");
+
+    assert_eq!(violation.invariant, "I15", "{violation}");
+    assert!(
+        violation.message.contains("has not recovered"),
+        "{violation}"
+    );
 }
 
 #[test]

@@ -16,6 +16,7 @@ use coordinator_replica::{
     encode_snapshot, read_snapshot,
 };
 use coordinator_scheduler::Planner;
+use coordinator_scheduler::monitors::liveness;
 use coordinator_services::agents::dispatch::AffectedRuns;
 use raft::eraftpb::{Message, MessageType, Snapshot};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,6 +24,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const TICK_US: u64 = 50_000;
 /// Interval of the leader's periodic tasks (500 ms).
 const LEADER_TASK_TICKS: u64 = 10;
+/// Interval of the monitors of deployments (1 s).
+const MONITOR_TICKS: u64 = 20;
 const SNAPSHOT_AFTER: u64 = 60;
 const KEEP_ENTRIES: u64 = 20;
 
@@ -65,6 +68,7 @@ impl World {
             being_lost: BTreeSet::new(),
             sessions: BTreeMap::new(),
             planner: Planner::default(),
+            liveness: liveness::Monitor::default(),
             plans_in_flight: 0,
             planned_index: 0,
             plan_at_us: None,
@@ -108,6 +112,9 @@ impl World {
                     self.check_leases(m);
                     self.reconcile_membership(m);
                     self.export(m);
+                }
+                if ticks.is_multiple_of(MONITOR_TICKS) && self.members[m].is_leader() {
+                    self.monitor_deployments(m);
                 }
             }
             MemberEvent::Written(effects) => {
@@ -392,6 +399,7 @@ impl World {
         };
         if leads && running.leading_since.is_none() {
             running.leading_since = Some(now);
+            running.liveness = liveness::Monitor::default();
             running.stamp_us = running.stamp_us.max(running.replica.state().time_us());
             if planted == Some(Defect::StaleHeartbeats) {
                 running.leading_since = now.checked_sub(LEASE * 10);

@@ -53,7 +53,7 @@ impl World {
             _ => (Fault::Rebooted(machine), 30_000_000),
         };
         let duration_us = self.random.u64(10_000..max_duration_us);
-        *self.faults.entry(fault.kind()).or_default() += 1;
+        self.count(fault.kind());
         let description = self.describe_fault(fault);
         self.log_line(|| format!("{description}, for {:.3} s", duration_us as f64 / 1e6));
         self.inject_fault(fault, duration_us);
@@ -143,6 +143,7 @@ impl World {
     /// Repairs all active faults and stops injecting new ones.
     pub fn heal(&mut self) {
         self.has_healed = true;
+        self.schedule(0, SimEvent::CheckRecovery);
         self.network.heal();
         self.paused.clear();
         for m in 0..self.members.len() {

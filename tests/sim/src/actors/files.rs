@@ -135,7 +135,7 @@ impl World {
         let chosen = self.files.random.choice(&self.members[m].files).copied();
         if let Some(file) = chosen.filter(|file| self.copies(file) > 1) {
             self.members[m].files.remove(&file);
-            *self.faults.entry("file copies damaged").or_default() += 1;
+            self.count("file copies damaged");
         }
     }
 
@@ -173,10 +173,10 @@ impl World {
         let verdict = self.survey(leader).check_removal(id, &remaining);
         self.log_line(|| format!("the operator removes member {id}: {verdict:?}"));
         if verdict.is_err() && self.planted != Some(Defect::LastCopyRemoved) {
-            *self.faults.entry("removals refused").or_default() += 1;
+            self.count("removals refused");
             return;
         }
-        *self.faults.entry("coordinators replaced").or_default() += 1;
+        self.count("coordinators replaced");
         self.replace_member(m);
         self.start_member(m);
     }

@@ -6,5 +6,8 @@ mod files;
 mod garbage;
 mod leaders;
 mod nodes;
+mod owners;
+mod replicas;
+mod stages;
 mod users;
 mod watchers;

@@ -8,7 +8,7 @@ use crate::network::Endpoint;
 use crate::state::coordinators::MemberEvent;
 use crate::state::nodes::{
     AgentConnection, AgentMessage, AssignmentRecord, CoordinatorMessage, MachineEvent, Process,
-    Session,
+    Program, Session,
 };
 use crate::timing::LEASE;
 use crate::world::{SimEvent, World};
@@ -18,6 +18,7 @@ use platform_spec::DeviceId;
 /// Idle time after which a session is considered dead, as with the production keep-alive.
 const SESSION_TIMEOUT_US: u64 = 10_000_000;
 const WELCOME_TIMEOUT_US: u64 = 5_000_000;
+const OVERDUE_POLL_US: u64 = 20_000;
 const RECONNECT_DELAY_US: u64 = 100_000;
 
 impl World {
@@ -66,11 +67,25 @@ impl World {
             ));
         }
         machine.core = Some(core);
+
+        let programs = machine
+            .processes
+            .iter()
+            .map(|(key, process)| (*key, process.program));
+        for (key, program) in programs.collect::<Vec<_>>() {
+            if let Program::Replica { ready_us } = program {
+                self.schedule_agent_event(
+                    a,
+                    ready_us.saturating_sub(self.now_us),
+                    MachineEvent::Probe(key),
+                );
+            }
+        }
         self.step_agent(a, actions);
         self.schedule_agent_event(a, RECONNECT_DELAY_US, MachineEvent::Connect);
     }
 
-    fn schedule_agent_event(&mut self, a: usize, delay_us: u64, event: MachineEvent) {
+    pub(super) fn schedule_agent_event(&mut self, a: usize, delay_us: u64, event: MachineEvent) {
         let incarnation = self.machines[a].incarnation;
         self.schedule(delay_us, SimEvent::Machine(a, incarnation, event));
     }
@@ -133,6 +148,15 @@ impl World {
                         at_us: now.wall_us,
                     };
                     actions = core.observe(key, observation, now);
+                }
+            }
+            MachineEvent::Probe(key) => {
+                let process = machine.processes.get(&key);
+                if process.is_some_and(|process| process.answers(self.now_us)) {
+                    core.set_endpoint(key, format!("unix:/{key}"));
+                } else {
+                    core.set_endpoint(key, String::new());
+                    core.set_unready_reason(key, "the probe timed out".to_owned());
                 }
             }
             MachineEvent::Exited(key) => {
@@ -388,8 +412,12 @@ impl World {
         let Some(next_us) = [core_us, session_us].into_iter().flatten().min() else {
             return;
         };
-        // Reports stay overdue while there is no session, so wait at least 1 ms to avoid spinning.
-        let next_us = next_us.max(self.now_us + 1_000);
+        // Reports stay overdue while there is no session, so wait to avoid spinning.
+        let next_us = if next_us > self.now_us {
+            next_us
+        } else {
+            self.now_us + OVERDUE_POLL_US
+        };
         if machine.wake_us.is_none_or(|wake_us| next_us < wake_us) {
             machine.wake_us = Some(next_us);
             self.schedule_agent_event(a, next_us - self.now_us, MachineEvent::Wake);
@@ -466,10 +494,22 @@ impl World {
                 if let Some(record) = self.machines[a].records.get_mut(&key) {
                     record.cause = Some(cause);
                 }
+                let mut is_batch = true;
+                let mut is_hung = false;
+                if let Some(process) = self.machines[a].processes.get_mut(&key)
+                    && process.program != Program::Batch
+                {
+                    is_hung = matches!(process.program, Program::Hung { .. });
+                    process.program = Program::Endless;
+                    is_batch = false;
+                }
+
+                // One process in five ignores SIGTERM. Endless ones stop doing so after the faults, because each would
+                // add a whole grace period to the simulation.
+                let obeys = self.random.u8(0..5) > 0 || (self.has_healed && !is_batch);
                 let (delay_us, exit) = match signal {
                     Signal::Kill => (5_000, Exit::Signaled { signal: 9 }),
-                    // One process in five ignores SIGTERM.
-                    Signal::Terminate if self.random.u8(0..5) > 0 => {
+                    Signal::Terminate if obeys && !is_hung => {
                         (self.random.u64(1_000..900_000), Exit::Exited { code: 143 })
                     }
                     Signal::Terminate | Signal::Warn(_) => return,
@@ -503,17 +543,23 @@ impl World {
             record.is_started = true;
         }
         let started_boottime_us = machine.now(self.now_us).boottime_us;
+        let program = self.start_program(a, key);
+        let machine = &mut self.machines[a];
         machine.processes.insert(
             key,
             Process {
                 started_boottime_us,
                 exit: None,
+                program,
             },
         );
         let assignment = machine.core.as_ref().and_then(|core| core.assignment(key));
         let devices = assignment.map_or_else(Vec::new, |assignment| assignment.devices.clone());
         self.oracle.process_started(self.now_us, key, a, devices);
         self.schedule_agent_event(a, 1_000, MachineEvent::Started(key));
+    }
+
+    pub(super) fn start_batch_program(&mut self, a: usize, key: Key) -> Program {
         // Some processes outlast a node's lease. Once all faults are repaired, keep them short to end the simulation.
         let max_duration_us = match self.random.u8(0..4) {
             _ if self.has_healed => 2_000_000,
@@ -523,9 +569,10 @@ impl World {
         let duration_us = self.random.u64(100_000..max_duration_us);
         let code = i32::from(self.random.u8(0..10) == 0);
         self.exit_after(a, key, duration_us, Exit::Exited { code });
+        Program::Batch
     }
 
-    fn exit_after(&mut self, machine: usize, key: Key, delay_us: u64, exit: Exit) {
+    pub(super) fn exit_after(&mut self, machine: usize, key: Key, delay_us: u64, exit: Exit) {
         let boot = self.machines[machine].boot;
         self.schedule(
             delay_us,

@@ -3,21 +3,24 @@
 
 use crate::Defect;
 use crate::network::Endpoint;
+use crate::state::serving::{LATE_TAG, Stage};
 use crate::state::users::{Call, Request, Response};
 use crate::world::{SimEvent, World};
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
 use coordinator_core::commands::{self, Command, QuotaChange};
 use coordinator_core::nodes::{Node, NodeCondition};
-use coordinator_core::state::Event;
+use coordinator_core::runs::Run;
+use coordinator_core::state::{Event, State};
 use coordinator_fixtures::{pool_name, tenant_name};
 use platform_spec::{Fault, NodeName, Policy, RunId, TenantName, WorkloadSpec};
 
+pub(super) const TENANTS: [&str; 3] = ["default", "nlp", "vision"];
 const REQUEST_TIMEOUT_US: u64 = 3_000_000;
 const RETRY_DELAY_US: u64 = 150_000;
 const LARGE_MODEL_CAP_MIB: u64 = 40 * 1024;
 
 /// Builds a policy with short delays and a GPU memory cap for `large*` models.
-fn policy() -> Command {
+pub(super) fn policy() -> Policy {
     let mut policy = Policy {
         minimum_run_ms: 1_000,
         reservation_after_ms: 5_000,
@@ -29,13 +32,17 @@ fn policy() -> Command {
     policy
         .gpu_memory_caps_mib
         .insert("large*".to_owned(), cap_mib);
+    policy
+}
+
+pub(super) fn set_policy(policy: Policy) -> Command {
     Command::SetPolicy(commands::SetPolicy {
         policy: Box::new(policy),
     })
 }
 
 /// Builds a hard budget worth a few GPU-seconds, after which the tenant's runs no longer start.
-fn budget(tenant: TenantName) -> Command {
+pub(super) fn budget(tenant: TenantName, stop_production: bool) -> Command {
     Command::SetBudget(commands::SetBudget {
         budget: Box::new(Budget {
             name: format!("{tenant}-trial"),
@@ -44,25 +51,79 @@ fn budget(tenant: TenantName) -> Command {
             period: BudgetPeriod::Once,
             warn_at_percent: 80,
             stop: true,
+            stop_production,
             created_us: 0,
         }),
     })
 }
 
-/// Returns a command that clears a fault blocking the node or one of its devices, if there is one.
-fn clear_fault_command(node: &Node) -> Option<Command> {
-    let name = node.description.name.clone();
-    let known = node.faults.iter().find(|known| known.blocks_placement())?;
-    Some(match &known.fault.device {
-        Some(device) => Command::ReleaseDevice(commands::ReleaseDevice {
-            node: name,
-            device: device.clone(),
-        }),
-        None => Command::NoteFaults(commands::NoteFaults {
-            node: name,
-            faults: Vec::new(),
-        }),
-    })
+/// Returns the commands that put a node and its devices back into service.
+pub(super) fn node_repairs(node: &Node) -> Vec<Command> {
+    let name = || node.description.name.clone();
+    let faults = node.faults.iter().filter(|known| known.blocks_placement());
+    let mut repairs: Vec<Command> = faults
+        .map(|known| match &known.fault.device {
+            Some(device) => Command::ReleaseDevice(commands::ReleaseDevice {
+                node: name(),
+                device: device.clone(),
+            }),
+            None => Command::NoteFaults(commands::NoteFaults {
+                node: name(),
+                faults: Vec::new(),
+            }),
+        })
+        .collect();
+
+    if matches!(
+        node.condition,
+        NodeCondition::Cordoned { .. } | NodeCondition::Draining { .. }
+    ) {
+        repairs.push(Command::Uncordon(commands::Uncordon { node: name() }));
+    }
+    repairs
+}
+
+/// Returns a command that stops a deployment, a sweep or a workspace, none of which ends by itself.
+fn stop_endless_work(state: &State) -> Option<Command> {
+    let mut deployments = state.deployments().values();
+    if let Some(served) = deployments.find(|known| {
+        known
+            .releases
+            .values()
+            .any(|release| !release.phase.is_ended())
+    }) {
+        return Some(Command::StopServing(commands::StopServing {
+            model: served.model.clone(),
+            version: None,
+            reason: None,
+        }));
+    }
+
+    let continues = |run: &Run| !run.is_ended() && run.cancelled.is_none();
+    if let Some(sweep) = state
+        .arrays()
+        .values()
+        .find(|array| state.elements(array).any(continues))
+    {
+        return Some(Command::CancelArray(commands::CancelArray {
+            array: sweep.id,
+            reason: None,
+        }));
+    }
+
+    let workspace = state
+        .runs()
+        .values()
+        .find(|run| run.spec.launch.workspace.is_some() && continues(run))?;
+    Some(Command::Cancel(commands::Cancel {
+        run: workspace.id,
+        reason: None,
+    }))
+}
+
+pub(super) fn with_all_tags(mut spec: WorkloadSpec) -> WorkloadSpec {
+    spec.tags.insert(LATE_TAG.to_owned(), "search".to_owned());
+    spec
 }
 
 /// Returns the reason why the policy must reject a submission (I13), based on the user's original spec.
@@ -79,8 +140,13 @@ fn inadmissible(command: &Command, policy: &Policy) -> Option<&'static str> {
 }
 
 impl World {
-    /// Issues a random request. Once all faults are repaired, issues only commands that unblock queued runs.
+    /// Issues a random request. During the clean-up, issues only commands that let all runs end.
     pub fn step_users(&mut self) {
+        let awaits_recovery = self.has_healed && self.serving.stage != Stage::CleanUp;
+        if awaits_recovery || !self.serving.setup.is_empty() {
+            return self.schedule(300_000, SimEvent::Users);
+        }
+
         let (command, next_us) = if self.has_healed {
             (self.next_unblocking_command(), 300_000)
         } else {
@@ -94,7 +160,7 @@ impl World {
         }
     }
 
-    fn call(&mut self, command: Option<Command>) {
+    pub(super) fn call(&mut self, command: Option<Command>) {
         let member = self.random.usize(0..self.members.len());
         let must_see = match command {
             Some(_) => Vec::new(),
@@ -118,19 +184,7 @@ impl World {
     fn random_command(&mut self) -> Option<Command> {
         let node = self.random.usize(0..self.machines.len());
         let node = self.machines[node].name();
-        let tenants = ["default", "nlp", "vision"];
-        let tenant = tenants[self.random.usize(0..tenants.len())];
-        match self.calls.len() {
-            0 | 1 => {
-                return Some(Command::CreateTenant(commands::CreateTenant {
-                    tenant: tenant_name(tenants[1 + self.calls.len()]),
-                    parent: None,
-                    weight: None,
-                }));
-            }
-            2 => return Some(policy()),
-            _ => {}
-        }
+        let tenant = TENANTS[self.random.usize(0..TENANTS.len())];
         match self.random.u8(0..100) {
             0..68 => Some(self.submit(tenant_name(tenant))),
             68..70 => Some(self.random_fault_report(node)),
@@ -152,7 +206,7 @@ impl World {
                 grace_ms: 500,
             })),
             87..92 => Some(Command::Uncordon(commands::Uncordon { node })),
-            92..94 => Some(budget(tenant_name(tenant))),
+            92..94 => Some(budget(tenant_name(tenant), false)),
             _ => None,
         }
     }
@@ -172,7 +226,7 @@ impl World {
         };
         let faults: Vec<Fault> = self.random.bool().then_some(fault).into_iter().collect();
         if !faults.is_empty() {
-            *self.faults.entry("node and device faults").or_default() += 1;
+            self.count("node and device faults");
         }
         Command::NoteFaults(commands::NoteFaults { node, faults })
     }
@@ -188,7 +242,7 @@ impl World {
             retries: self.random.u32(0..2),
             priority: self.random.i32(-1..2),
             preemptible: self.random.u8(0..6) > 0,
-            ..spec
+            ..with_all_tags(spec)
         };
         match self.random.u8(0..40) {
             0 | 1 => spec.tags.clear(),
@@ -211,21 +265,11 @@ impl World {
         })
     }
 
-    /// Returns the next command that removes a cordon, device fault, budget or quota, so that all runs can finish.
+    /// Returns the next command that stops endless work or removes a cordon, device fault, budget or quota.
     fn next_unblocking_command(&self) -> Option<Command> {
         let state = &self.oracle.reference;
-        let mut nodes = state.nodes().values();
-        let cordoned = nodes.find(|node| {
-            matches!(
-                node.condition,
-                NodeCondition::Cordoned { .. } | NodeCondition::Draining { .. }
-            )
-        });
-        if let Some(node) = cordoned {
-            let node = node.description.name.clone();
-            return Some(Command::Uncordon(commands::Uncordon { node }));
-        }
-        if let Some(command) = state.nodes().values().find_map(clear_fault_command) {
+        let repair = || state.nodes().values().flat_map(node_repairs).next();
+        if let Some(command) = stop_endless_work(state).or_else(repair) {
             return Some(command);
         }
         if let Some(account) = state.budgets().next() {

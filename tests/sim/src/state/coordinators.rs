@@ -7,6 +7,7 @@ use crate::timing::{DISK_DELAY_US, EPOCH_US};
 use coordinator_replica::files::FileId;
 use coordinator_replica::{Effects, Input, Replica, Role};
 use coordinator_scheduler::Planner;
+use coordinator_scheduler::monitors::liveness;
 use platform_spec::{NodeName, RankKey};
 use raft::eraftpb::Message;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +51,7 @@ pub struct MemberProcess {
     pub being_lost: BTreeSet<NodeName>,
     pub sessions: BTreeMap<usize, u64>,
     pub planner: Planner,
+    pub liveness: liveness::Monitor,
     pub plans_in_flight: u32,
     pub planned_index: u64,
     pub plan_at_us: Option<u64>,

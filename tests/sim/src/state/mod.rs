@@ -5,5 +5,6 @@ pub mod faults;
 pub mod files;
 pub mod garbage;
 pub mod nodes;
+pub mod serving;
 pub mod users;
 pub mod watchers;

@@ -3,8 +3,9 @@
 use crate::timing::EPOCH_US;
 use agent_core::{Assignment, Core, Exit, Key, Lease, Now, StopCause};
 use coordinator_admission::NodeDescription;
+use coordinator_core::prefetch::add_runtime_variants;
 use platform_proto::agent as wire;
-use platform_spec::NodeName;
+use platform_spec::{FEATURE_LEVEL, NodeName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One GPU node.
@@ -50,6 +51,27 @@ pub struct AssignmentRecord {
 pub struct Process {
     pub started_boottime_us: u64,
     pub exit: Option<(Exit, Now)>,
+    pub program: Program,
+}
+
+/// What a process does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Program {
+    /// Exits by itself.
+    Batch,
+    /// Runs until it is stopped, and answers no requests: a trial, a workspace, or a stopping replica.
+    Endless,
+    /// Answers requests from `ready_us` on.
+    Replica { ready_us: u64 },
+    /// A replica that no longer answers.
+    Hung { since_us: u64 },
+}
+
+impl Process {
+    pub fn answers(&self, now_us: u64) -> bool {
+        self.exit.is_none()
+            && matches!(self.program, Program::Replica { ready_us } if ready_us <= now_us)
+    }
 }
 
 /// An ordered stream between an agent and a coordinator. It breaks on the first lost message.
@@ -95,6 +117,8 @@ pub enum MachineEvent {
     Connect,
     Prepared(Key),
     Started(Key),
+    /// A readiness probe whose result may differ from the previous one.
+    Probe(Key),
     Exited(Key),
     SessionGone(u64),
 }
@@ -102,8 +126,10 @@ pub enum MachineEvent {
 impl Machine {
     pub fn new(number: usize) -> Self {
         let name = format!("node-{number}");
+        let mut description = coordinator_fixtures::describe(&name, "default", "4xA100-80G");
+        add_runtime_variants(&mut description, FEATURE_LEVEL);
         Self {
-            description: coordinator_fixtures::describe(&name, "default", "4xA100-80G"),
+            description,
             boot: 1,
             booted_us: 0,
             incarnation: 0,

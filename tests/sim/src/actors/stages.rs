@@ -1,0 +1,128 @@
+//! Leads a simulation from the end of its faults to the clean-up. A stage ends when production has recovered as far as
+//! it can, and its owner has been notified of the rest (I15).
+
+use super::users::{budget, node_repairs};
+use crate::recovery::{CHECK_INTERVAL_US, Cluster, Recovery, gpus};
+use crate::state::serving::Stage;
+use crate::timing::STAGE_TIMEOUT_US;
+use crate::world::{SimEvent, World};
+use coordinator_core::commands::Command;
+use coordinator_fixtures::quota;
+use platform_spec::{RunId, TenantName};
+use std::collections::BTreeMap;
+
+/// Consecutive checks without an open duty after which a stage ends.
+const SETTLED_CHECKS: u32 = 3;
+
+impl World {
+    pub fn check_recovery(&mut self) {
+        if self.serving.stage == Stage::CleanUp {
+            return;
+        }
+        self.schedule(CHECK_INTERVAL_US, SimEvent::CheckRecovery);
+        self.advance_clocks_to_log_time();
+
+        let cluster = Cluster {
+            state: &self.oracle.reference,
+            guardrails: &self.oracle.guardrails,
+            answering: self
+                .answering_replicas()
+                .iter()
+                .map(|(_, key)| RunId(key.run))
+                .collect(),
+        };
+        let is_settled = match self.oracle.recovery.check(&cluster) {
+            Ok(is_settled) => is_settled,
+            Err(message) => {
+                self.log_live_runs();
+                return self.oracle.record_violation(self.now_us, "I15", message);
+            }
+        };
+
+        let is_quiet = is_settled && self.serving.setup.is_empty() && self.are_calls_complete();
+        self.serving.settled_checks = if is_quiet {
+            self.serving.settled_checks + 1
+        } else {
+            0
+        };
+        if self.serving.settled_checks < SETTLED_CHECKS {
+            return;
+        }
+
+        for production in cluster.productions() {
+            let obstacle = production.obstacle().filter(|_| production.is_short());
+            *self
+                .faults
+                .entry(obstacle.unwrap_or("production complete"))
+                .or_default() += 1;
+        }
+        self.begin_next_stage();
+    }
+
+    fn begin_next_stage(&mut self) {
+        let stage = match self.serving.stage {
+            Stage::Healed => {
+                self.fail_replicas();
+                Stage::ReplicasFailed
+            }
+            Stage::ReplicasFailed => {
+                for command in self.capacity_repairs() {
+                    self.call(Some(command));
+                }
+                Stage::CapacityRestored
+            }
+            Stage::CapacityRestored | Stage::CleanUp => Stage::CleanUp,
+        };
+
+        self.log_line(|| format!("stage {stage:?} begins"));
+        self.serving.stage = stage;
+        self.serving.settled_checks = 0;
+        self.oracle.recovery = Recovery::default();
+        self.deadline_us = self.now_us + STAGE_TIMEOUT_US;
+    }
+
+    /// Returns the commands that give production what it needs, and no more. Spent budgets stay spent.
+    fn capacity_repairs(&self) -> Vec<Command> {
+        let state = &self.oracle.reference;
+        let guardrails = &self.oracle.guardrails;
+        let mut repairs: Vec<Command> = state.nodes().values().flat_map(node_repairs).collect();
+
+        let stopping = guardrails
+            .exhausted_budgets
+            .iter()
+            .filter(|(_, budget)| budget.stop_production);
+        repairs.extend(stopping.map(|(tenant, _)| budget(tenant.clone(), false)));
+
+        let mut needed: BTreeMap<&TenantName, u64> = BTreeMap::new();
+        for (model, target) in &guardrails.releases.targets {
+            let deployment = &state.deployments()[model];
+            *needed.entry(&deployment.tenant).or_default() +=
+                u64::from(target.requested) * gpus(&deployment.releases[&target.version]);
+        }
+        for (tenant, gpus) in needed {
+            if guardrails
+                .quota_milli(tenant)
+                .is_some_and(|milli| milli < gpus * 1000)
+            {
+                repairs.push(Command::SetQuota(quota(
+                    tenant.as_str(),
+                    gpus,
+                    Some(gpus),
+                    None,
+                )));
+            }
+        }
+        repairs
+    }
+
+    /// After a clock has jumped ahead and back, simulated log time would stand still for up to a minute. The real
+    /// driver keeps it running, and the time limits of I15 assume that.
+    fn advance_clocks_to_log_time(&mut self) {
+        let log_us = self.oracle.reference.time_us();
+        for member in &mut self.members {
+            member.clock_error_us += log_us
+                .saturating_sub(member.wall_us(self.now_us))
+                .cast_signed();
+        }
+    }
+}
