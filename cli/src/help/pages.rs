@@ -37,6 +37,7 @@ pub const PAGES: &[(&str, f64, &str)] = pages! {
     "notifications.md" = OTHERS,
     "performance.md" = FIGURES,
     "pipelines.md" = USERS,
+    "production.md" = OTHERS,
     "python.md" = USERS,
     "run.md" = USERS,
     "tracking.md" = USERS,

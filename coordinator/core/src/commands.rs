@@ -195,6 +195,7 @@ commands! {
     NumberModel(NumberModel) = "model.register",
     NoteMemory(NoteMemory) = "deployment.memory",
     ExpireStart(ExpireStart) = "deployment.start-timeout",
+    SetAccess(SetAccess) = "deployment.access",
     Restart(Restart) = "deployment.restart",
     ReplaceReplica(ReplaceReplica) = "deployment.replace-replica",
     MakeRoom(MakeRoom) = "deployment.make-room",

@@ -139,7 +139,6 @@ pub(crate) fn detail(command: &Command) -> String {
             tenant,
             user,
             role,
-            ..
         }) => submit_detail(&mut text, spec, tenant, user, *role).and_then(|()| {
             let indexes: Vec<String> = request.indexes.iter().map(ToString::to_string).collect();
             write!(

@@ -4,6 +4,7 @@
 //! idle GPUs, and is preemptible until it fits: that is how a rollout or a drain overlaps old and new replicas when they
 //! fill the quota. Growth that does not fit waits like any other run.
 
+use super::replicas::replicas_taken_over;
 use super::types::{Deployment, Release};
 use crate::quotas::CommittedQuota;
 use crate::runs::{Run, RunPhase};
@@ -74,9 +75,10 @@ impl State {
             // Replicas that keep failing must not preempt the version that would fix them.
             Some(count) if release.unready_ends > 0 => (Precedence::Rollout, count),
             Some(count) => (Precedence::Recovery, count),
-            None if self.fits_in_place_of_production(deployment, release, sample) => {
-                (Precedence::Rollout, release.replicas)
-            }
+            None if self.fits_in_place_of_production(deployment, release, sample) => (
+                Precedence::Rollout,
+                replicas_taken_over(deployment, release),
+            ),
             None => (Precedence::Growth, 0),
         };
 

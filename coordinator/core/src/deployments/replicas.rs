@@ -37,7 +37,7 @@ impl State {
     ) -> Option<u32> {
         let release = deployment.releases.get(&version)?;
         let desired = deployment.desired_replicas(release) as usize;
-        let is_successor = deployment.is_successor(release);
+        let taken_over = replicas_taken_over(deployment, release);
         let tenant = &deployment.tenant;
         let release = deployment.releases.get_mut(&version)?;
 
@@ -62,10 +62,20 @@ impl State {
         let sets = self.replica_sets(release);
         for position in sets.ready.len() + sets.starting.len()..desired {
             let is_replacement =
-                is_successor || position < release.established_replicas.unwrap_or(0) as usize;
+                position < release.established_replicas.unwrap_or(taken_over) as usize;
             let Err(rejection) = self.start_replica(tenant, release, is_replacement, events) else {
                 continue;
             };
+            if release.is_rollback
+                && position > 0
+                && position == taken_over as usize
+                && self.rules >= PRODUCTION_LEVEL
+            {
+                // A rollback must not fail because its version once had more replicas than production has now.
+                release.replicas = taken_over;
+                release.least_replicas = release.least_replicas.min(taken_over);
+                break;
+            }
             if release.phase == ReleasePhase::Starting {
                 release.fail(rejection.message, self.time_us);
                 return None;
@@ -288,18 +298,15 @@ impl State {
                     .map(RankEnd::describe);
             }
         }
-        // One ready replica does not show that a service can start: a command with a fixed port starts once per node.
-        let needed = release
-            .spec
-            .service()
-            .map_or(1, |_| release.replicas as usize);
-        if release
-            .runs
-            .iter()
-            .filter(|run| self.is_replica_ready(**run))
-            .count()
-            >= needed
-        {
+
+        // One ready replica does not show that another can start: a command with a fixed port starts once per node.
+        let can_start = if self.rules >= PRODUCTION_LEVEL {
+            let sets = self.replica_sets(release);
+            sets.ready.len() >= release.replicas as usize
+        } else {
+            self.ready_replicas(release) >= release.spec.service().map_or(1, |_| release.replicas)
+        };
+        if can_start {
             release.unready_ends = 0;
             if release.phase.needs_replicas() {
                 release.failure = None;
@@ -398,4 +405,17 @@ impl State {
         self.stop_replicas(vec![run], &mut events);
         Ok(events)
     }
+}
+
+/// Returns how many replicas of a rollout count as replacements: those that were admitted, or that production has.
+pub(super) fn replicas_taken_over(deployment: &Deployment, release: &Release) -> u32 {
+    let old = deployment
+        .production_release()
+        .filter(|_| deployment.is_successor(release));
+    old.map_or(0, |old| {
+        release
+            .spec
+            .replicas
+            .max(old.established_replicas.unwrap_or(0))
+    })
 }

@@ -142,19 +142,17 @@ impl State {
             .any(|other| other.stop_reason().and_then(StopReason::preemptor) == Some(run))
     }
 
-    /// Returns how long other runs are protected from `preemptor` after they start. Production does not wait.
-    pub fn minimum_run_us(&self, preemptor: &Run) -> u64 {
-        if preemptor.spec.has_first_call() {
-            0
-        } else {
-            self.policy.minimum_run_ms.saturating_mul(1000)
-        }
-    }
-
-    /// Returns when the run's protection from `preemptor` ends, or 0 if it is not active.
+    /// Returns when the run's protection from `preemptor` ends, or 0 if it has none. Production waits for no run of its
+    /// own tenant, and within its quota for no run at all.
     pub fn exempt_until_us(&self, run: &Run, preemptor: &Run) -> u64 {
+        let is_own_production =
+            preemptor.spec.precedence().is_some() && preemptor.tenant == run.tenant;
+        if is_own_production || preemptor.spec.has_first_call() {
+            return 0;
+        }
+
         run.held_since_us().map_or(0, |since_us| {
-            since_us.saturating_add(self.minimum_run_us(preemptor))
+            since_us.saturating_add(self.policy.minimum_run_ms.saturating_mul(1000))
         })
     }
 

@@ -123,7 +123,7 @@ fn describe_victims(state: &State, run: &Run) -> Option<String> {
         .active_runs()
         .filter(|holder| state.preemption_reason(run, holder).is_some())
         .collect();
-    if holders.is_empty() {
+    if holders.is_empty() || run.spec.precedence().is_some() {
         return None;
     }
     let named: Vec<String> = holders
@@ -138,7 +138,7 @@ fn describe_victims(state: &State, run: &Run) -> Option<String> {
     Some(format!(
         "{}{more} may be preempted for this run after running for {} s",
         named.join(", "),
-        state.minimum_run_us(run) / 1_000_000
+        state.policy().minimum_run_ms / 1000
     ))
 }
 

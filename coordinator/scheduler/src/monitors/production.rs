@@ -27,10 +27,23 @@ pub fn due_commands(state: &State, now_us: u64) -> Vec<Command> {
 
         if state.rules() >= PRODUCTION_LEVEL {
             due.extend(rolling_update::next_step(state, deployment, now_us));
+            due.extend(awaits_reconciliation(state, deployment).then_some(Command::Tick));
             due.extend(outage_notice(state, deployment, now_us));
         }
     }
     due
+}
+
+/// A budget's next period may begin with a rejected entry, after which nothing is reconciled.
+fn awaits_reconciliation(state: &State, deployment: &Deployment) -> bool {
+    deployment.production_release().is_some_and(|release| {
+        release.runs.is_empty()
+            && deployment.desired_replicas(release) > 0
+            && state.stopping_budget(&deployment.tenant, release).is_none()
+            && state
+                .admit_replica(&deployment.tenant, release, true)
+                .is_ok()
+    })
 }
 
 fn outage_notice(state: &State, deployment: &Deployment, now_us: u64) -> Option<Command> {

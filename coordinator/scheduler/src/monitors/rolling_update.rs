@@ -94,6 +94,16 @@ fn displace_production(
     if !deployment.is_successor(new) || new.is_paused || !blocked.spec.is_replacement() {
         return None;
     }
+    // Two rollouts must not both take replicas from production.
+    if new.rolling_update.is_none()
+        && deployment
+            .releases
+            .values()
+            .any(|other| other.rolling_update.is_some())
+    {
+        return None;
+    }
+
     let old_ready = state.ready_replicas(old);
     let new_ready = state.ready_replicas(new);
     // Production gives up no more than the canary needs, until that has passed.

@@ -89,7 +89,7 @@ pub struct NodeSearch<'a> {
     pub rules: Vec<Option<VictimRule>>,
     /// Milli-GPUs that one rank requests.
     pub needed_milli: u64,
-    /// How long a run is protected from this preemptor after it starts.
+    /// How long every run is protected from this preemptor after it starts.
     pub minimum_run_us: u64,
     /// Earliest time at which the result may change without a state change.
     pub replan_at_us: Option<u64>,

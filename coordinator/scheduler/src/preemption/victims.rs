@@ -249,7 +249,10 @@ impl<'a> VictimSearch<'a> {
             order: self.order,
             rules: vec![None; occupancy.tenant_count()],
             needed_milli: self.demand.gpu_milli(),
-            minimum_run_us: self.state.minimum_run_us(self.run),
+            minimum_run_us: match self.run.spec.precedence() {
+                Some(_) => 0,
+                None => self.state.policy().minimum_run_ms.saturating_mul(1000),
+            },
             replan_at_us: None,
         };
         for (tenant, rules) in &self.rules {

@@ -250,8 +250,10 @@ fn moving_a_run_is_reconsidered_after_its_minimum_run_time() {
         world.place_on(run, &[(node, &[0])]);
         run
     });
-    world.submit(gpus(4));
-    let may_move_us = world.state.exempt_until_us(world.run(small_runs[0]));
+    let large = world.submit(gpus(4));
+    let may_move_us = world
+        .state
+        .exempt_until_us(world.run(small_runs[0]), world.run(large));
     assert_eq!(
         plan(&world.state, world.now_us).replan_at_us,
         Some(may_move_us)

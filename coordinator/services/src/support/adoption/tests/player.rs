@@ -398,6 +398,7 @@ impl Player {
             "bypass_pipeline": false, "overrides": {},
         });
         let deploy = commands::Deploy {
+            token: None,
             request: serde_json::from_value(request).unwrap(),
             tenant: TenantName::default_tenant(),
             user: name(person),
