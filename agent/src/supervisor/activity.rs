@@ -23,6 +23,8 @@ pub(crate) enum Fingerprint {
     },
     /// When it was last used. An IDE writes to its log even if nobody uses it.
     Workspace(Option<SystemTime>),
+    /// Reported only for its failed probes. It never counts as active, so it cannot stall.
+    Replica,
 }
 
 impl Fingerprint {
@@ -30,6 +32,10 @@ impl Fingerprint {
         if attempt.is_workspace() {
             return Self::Workspace(workspace_use::last_used(attempt));
         }
+        if attempt.assignment.workload.serves {
+            return Self::Replica;
+        }
+
         let (own_journal, mut journal_modified_us) = (attempt.device_journal(), 0);
         if let Ok(Some(spool)) = beneath::root(&attempt.spool()) {
             tree::walk(&spool, Path::new(""), |path, metadata| {

@@ -157,7 +157,10 @@ impl Supervisor {
     pub(super) fn poll_activity(&mut self) {
         let running: BTreeSet<Key> = self.processes().into_iter().map(|(key, _)| key).collect();
         let watched = self.live_attempts().filter(|attempt| {
-            (attempt.saves_work() || attempt.is_workspace()) && running.contains(&attempt.key())
+            let probe = self.readiness_probes.get(&attempt.key());
+            let is_unready = probe.is_some_and(|probe| probe.failure().is_some());
+            (attempt.saves_work() || attempt.is_workspace() || is_unready)
+                && running.contains(&attempt.key())
         });
         let watched: Vec<Arc<Attempt>> = watched.cloned().collect();
         if watched.is_empty() || std::mem::replace(&mut self.activities.is_polling, true) {

@@ -58,10 +58,11 @@ impl Shop {
         serde_json::from_str(&self.cli(&format!("{line} --json"))).unwrap()
     }
 
+    /// With its long request timeout, a replica is replaced in time only if its agent reports that it is not busy.
     fn deploy(&self, word: &str) {
         self.cli(&format!(
             "deploy shop --gpus 1 --cpus 0.1 --memory 128M --tag team=web --volume signals --health /health \
-             --unhealthy-timeout 2s -- python app.py {word}"
+             --unhealthy-timeout 2s --timeout 1h -- python app.py {word}"
         ));
         eventually("the gateway routes to the new version", || {
             post(&self.gateway, "")
