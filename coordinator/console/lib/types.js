@@ -42,7 +42,8 @@
  * @typedef {{by: string, currency: string, rows: CostRow[], total: CostRow, since_us: number, until_us: number,
  *   simulated: boolean, node_overhead?: CostRow}} CostReport
  * @typedef {{name: string, amount_micro: number, spent_micro: number, projected_micro?: number, currency: string,
- *   period: string, period_end_us?: number, state: string, stop: boolean, tenant?: string,
+ *   period: string, period_end_us?: number, state: string, stop: boolean, stop_production?: boolean,
+ *   stops_deployments?: string[], tenant?: string,
  *   tag?: {key: string, value: string}, reached_us?: number, warn_at_percent: number}} Budget
  * @typedef {{tenant: string, pool: string, model?: string, gpu_milli?: number, limit_milli?: number,
  *   used_milli: number, borrowed_milli: number, lent_milli: number, waiting_milli: number}} Quota

@@ -3,16 +3,16 @@
 import { html } from "../vendor/preact-htm.js";
 import { get } from "../lib/api.js";
 import { usePolling } from "../lib/polling.js";
-import { Empty, ErrorMessage, Loading, Page } from "../parts/basics.js";
+import { Empty, ErrorMessage, Loading, Notice, Page, Time } from "../parts/basics.js";
 import { Tabs, currentTab } from "../parts/tabs.js";
-import { rollBack } from "./model/actions.js";
+import { restart, rollBack } from "./model/actions.js";
 import { PendingApprovals } from "./model/approvals.js";
 import { Drift } from "./model/drift.js";
 import { StableUrl } from "./model/endpoint.js";
 import { History } from "./model/history.js";
 import { Lineage } from "./model/lineage.js";
 import { Overview } from "./model/overview.js";
-import { canRollBack, servedReleases } from "./model/rules.js";
+import { canRestart, canRollBack, hasOutage, servedReleases } from "./model/rules.js";
 import { Try } from "./model/try.js";
 import { ForeignModel } from "./model/versions.js";
 
@@ -20,6 +20,13 @@ import { ForeignModel } from "./model/versions.js";
 /** @import { Deployment, Model, TabProps } from "./model/types.js" */
 
 const CRUMB = { href: "#/models", text: "Models" };
+
+/** @param {{deployment: Deployment}} props */
+function Outage({ deployment: { health, health_cause: cause, unhealthy_since_us: since } }) {
+  return html`<div class="model-outage"><${Notice} kind=${health === "down" ? "error" : "warning"}>
+    <p><b>Production is ${health}.</b> ${since && html`This began <${Time} us=${since} />.`}</p>
+    <p>${cause}</p><//></div>`;
+}
 
 /** @param {TabProps} props */
 function Sections(props) {
@@ -57,9 +64,12 @@ export default function ModelPage({ id, query, whoami }) {
   const { reload } = serving;
   return page(
     html`<${ErrorMessage} error=${error} />
+      ${hasOutage(deployment) && html`<${Outage} deployment=${deployment} />`}
       <${StableUrl} deployment=${deployment} />
       <${PendingApprovals} deployments=${[deployment]} whoami=${whoami} onChange=${reload} />
       <${Sections} deployment=${deployment} model=${model} query=${query} whoami=${whoami} reload=${reload} />`,
-    canRollBack(whoami, deployment) && html`<button class="button danger" onClick=${() => rollBack(deployment, reload)}>Roll back</button>`,
+    html`${canRestart(whoami, deployment) && html`<button class="button" onClick=${() => restart(deployment, reload)}>Restart</button>`}
+      ${canRollBack(whoami, deployment)
+        && html`<button class="button danger" onClick=${() => rollBack(deployment, reload)}>Roll back</button>`}`,
   );
 }

@@ -9,7 +9,7 @@ import { Status } from "../parts/icons.js";
 import { Table, right, unlabelled } from "../parts/table.js";
 import { PendingApprovals } from "./model/approvals.js";
 import { OpenService, canOpen } from "./model/open-service.js";
-import { isActive, stateLabel } from "./model/rules.js";
+import { displayState, hasOutage, isActive, stateLabel } from "./model/rules.js";
 
 /** @import { Whoami } from "../lib/types.js" */
 /** @import { Deployment, Model } from "./model/types.js" */
@@ -19,12 +19,14 @@ import { isActive, stateLabel } from "./model/rules.js";
 function Serving({ model, deployment }) {
   if (!deployment && model?.contents_hidden) return html`<span class="muted">visible only to ${model.tenant || "its team"}</span>`;
   const active = deployment?.releases.filter(isActive) ?? [];
-  if (!active.length) return html`<span class="muted">not served</span>`;
+  if (!deployment || !active.length) return html`<span class="muted">not served</span>`;
   return html`<span class="model-inline">${active.map((one) => {
     const share = one.weight_percent > 0 && one.weight_percent < 100 ? `, ${one.weight_percent} %` : "";
-    return html`<${Status} state=${one.state} label="v${one.version} ${stateLabel(one)}${share}" />
+    const state = displayState(deployment, one);
+    return html`<${Status} state=${state} label="v${one.version} ${stateLabel({ state })}${share}" />
       ${Boolean(one.drifted?.length) && html`<span class="tag warn">drift</span>`}`;
-  })}</span>`;
+  })}</span>
+    ${hasOutage(deployment) && html`<p class="model-cause muted" title=${deployment.health_cause}>${deployment.health_cause}</p>`}`;
 }
 
 /** @param {Entry} entry */

@@ -44,7 +44,7 @@ export const Refreshing = ({ stale, children }) => html`<div class=${stale ? "di
 
 /** @param {{children?: any, kind?: string}} props */
 export function Notice({ children, kind = "" }) {
-  return html`<div class="message ${kind}"><${Icon} name=${kind === "warning" ? "alert" : "info"} /><div class="grow">${children}</div></div>`;
+  return html`<div class="message ${kind}"><${Icon} name=${kind ? "alert" : "info"} /><div class="grow">${children}</div></div>`;
 }
 
 /** @param {{children: string, label?: string}} props */

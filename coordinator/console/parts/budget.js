@@ -7,7 +7,8 @@ import { Bar } from "./basics.js";
 /** @import { Budget } from "../lib/types.js" */
 
 /** @param {{budget: Budget}} props */
-export function BudgetState({ budget: { state, reached_us, warn_at_percent } }) {
+export function BudgetState({ budget: { state, reached_us, warn_at_percent, stop_production } }) {
+  if (state === "stopped" && stop_production) return html`<span class="bad">Spent: production is stopped</span>`;
   if (state === "stopped") return html`<span class="bad">Spent: new runs are blocked</span>`;
   if (state === "spent") return html`<span class="bad">Spent: runs still start</span>`;
   if (reached_us) return html`<span class="warn">Runs out ${ago(reached_us)} at this rate</span>`;

@@ -48,7 +48,7 @@ const KINDS = /** @type {Record<string, string>} */ ({
   queued: "waiting", held: "waiting", "awaiting-approval": "waiting", awaited: "waiting", staged: "ready", planned: "waiting",
   draining: "waiting", cordoned: "waiting", unfit: "failed",
   succeeded: "succeeded", finished: "succeeded", ready: "ready", serving: "serving", approved: "succeeded",
-  failed: "failed", lost: "failed", denied: "failed", cached: "cached",
+  failed: "failed", lost: "failed", denied: "failed", down: "failed", degraded: "degraded", cached: "cached",
 });
 /** @type {Record<string, string>} */
 const SHAPES = {
@@ -57,6 +57,7 @@ const SHAPES = {
   ready: `${RING}M5.4 8.2l1.8 1.8 3.4-3.8`,
   serving: `${RING}M5.4 8.2l1.8 1.8 3.4-3.8`,
   failed: `${RING}M6 6l4 4M10 6l-4 4`,
+  degraded: PATHS.alert ?? RING,
   ended: `${RING}M5 8h6`,
   cached: "M2.5 8a5.5 5.5 0 1 0 1.7-4L2.5 5.7M2.5 2.5v3.2h3.2",
 };

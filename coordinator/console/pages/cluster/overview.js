@@ -36,7 +36,7 @@ function Alerts({ nodes, alerts }) {
       <span class=${critical ? "bad" : "warn"}><${Icon} name="alert" /></span>
       <a href="#/cluster/${node}">${node}</a><span class="grow">${what}</span>${sinceUs && html`<${Time} us=${sinceUs} />`}</li>`)}
     ${alerts.slice(0, MAX_ALERTS).map(({ kind, owner, subject, message }) => html`<li>
-      <span class="warn"><${Icon} name="alert" /></span>
+      <span class=${kind === "down" ? "bad" : "warn"}><${Icon} name="alert" /></span>
       <a class="grow" href=${kind === "schedule" ? "#/pipelines?tab=schedules" : `#/models/${subject}`}>${message}</a>
       <span class="muted">${owner}</span></li>`)}
     ${more > 0 && html`<li class="muted">and ${more} more</li>`}

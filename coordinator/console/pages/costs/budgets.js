@@ -18,7 +18,8 @@ function BudgetCard({ budget }) {
     <div class="budget-head"><b>${name}</b><span class="muted">${scope}, ${period === "once" ? "total" : `this ${period}`}</span>
       <span class="amount">${money(spent, currency)} <span class="muted">of ${money(amount, currency)}</span></span></div>
     <${BudgetBar} budget=${budget} />
-    <p class="muted"><${BudgetState} budget=${budget} />.${budget.stop && spent < amount && " Blocks new runs once spent."}
+    <p class="muted"><${BudgetState} budget=${budget} />.${budget.stop && spent < amount
+      && ` Blocks new runs${budget.stop_production ? " and stops production" : ""} once spent.`}
       ${projected !== undefined && ` Forecast: ${money(projected, currency)}.`}</p>
   </li>`;
 }

@@ -64,3 +64,12 @@ export function rollBack(deployment, reload) {
     },
   });
 }
+
+/** @param {Deployment} deployment @param {() => void} reload */
+export function restart({ model, production: version }, reload) {
+  confirmAction({
+    title: `Restart ${model} v${version}?`, button: "Restart", reason: REASON, done: `Restarting v${version}`,
+    text: "Each replica serves until its replacement is ready. If there is no room for both, replicas stop first, one at a time.",
+    run: (reason) => changeDeployment(model, "restart", { version, reason }).then(reload),
+  });
+}

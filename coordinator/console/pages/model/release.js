@@ -8,7 +8,7 @@ import { Field, FormDialog } from "../../parts/dialog.js";
 import { Status } from "../../parts/icons.js";
 import { changeDeployment, deploy, stop, togglePause } from "./actions.js";
 import { OpenService, canOpen } from "./open-service.js";
-import { canChange, canPromote, isActive, isServed, stateLabel } from "./rules.js";
+import { accessLabel, canChange, canPromote, displayState, isActive, isServed, stateLabel } from "./rules.js";
 
 /** @import { Whoami } from "../../lib/types.js" */
 /** @import { Deployment, Release } from "./types.js" */
@@ -52,7 +52,7 @@ function Actions(props) {
 }
 
 /** @param {Props} props */
-function Details({ release, policy }) {
+function Details({ deployment, release, policy }) {
   const { cpu_milli: cpu, memory_mib: memory, url } = release;
   const gpus = release.gpus || (release.service?.run.gpu_share_milli ?? 0) / 1000;
   const size = [gpus && plural(gpus, "GPU"), cpu && plural(cpu / 1000, "core"), memory && `${bytes(memory * 2 ** 20)} of memory`]
@@ -66,6 +66,7 @@ function Details({ release, policy }) {
       : `fixed at ${plural(min, "replica")}`}</dd>
     ${size && html`<dt>Each replica</dt><dd>${size}</dd>`}
     ${release.framework === "service" && html`<dt>Command</dt><dd><code>${commandLine(release.service?.run.command)}</code></dd>`}
+    <dt>Access</dt><dd>${accessLabel(deployment, release)}</dd>
     <dt>Deployed</dt><dd><${Time} us=${release.requested_us} /> by ${release.user}</dd>
     ${url && html`<dt>Version URL</dt><dd><code>${url}</code> <span class="muted">until v${release.version} stops</span></dd>`}
   </dl>`;
@@ -75,8 +76,9 @@ function Details({ release, policy }) {
 export function ReleaseCard(props) {
   const { deployment, release, whoami } = props;
   const { version, drifted = [] } = release;
+  const state = displayState(deployment, release);
   return html`<li class="model-card">
-    <div class="section-head"><${Status} state=${release.state} label=${html`<b>v${version}</b> ${stateLabel(release)}`} />
+    <div class="section-head"><${Status} state=${state} label=${html`<b>v${version}</b> ${stateLabel({ state })}`} />
       ${release.weight_percent > 0 && html`<span class="tag">${release.weight_percent} % of traffic</span>`}
       ${release.shadow_percent > 0 && html`<span class="tag">shadows ${release.shadow_percent} %</span>`}
       ${release.paused && html`<span class="tag warn">paused</span>`}
@@ -84,7 +86,7 @@ export function ReleaseCard(props) {
         ${canOpen(release) && html`<${OpenService} name=${deployment.model} version=${version === deployment.production ? undefined : version} />`}
         ${isActive(release) && canChange(whoami, deployment, release) && html`<${Actions} ...${props} />`}
       </div></div>
-    ${release.detail && html`<${Notice}>${release.detail}<//>`}
+    ${release.detail && !deployment.health_cause?.includes(release.detail) && html`<${Notice}>${release.detail}<//>`}
     ${drifted.length > 0 && html`<${Notice} kind="warning">
       <a href=${link(`models/${deployment.model}`, { tab: "drift", version: String(version) })}>Drift detected: ${drifted.join(", ")}</a><//>`}
     <${Details} ...${props} />

@@ -5,6 +5,7 @@ import { encodeSegment, get, send } from "../../lib/api.js";
 import { money } from "../../lib/format.js";
 import { usePolling } from "../../lib/polling.js";
 import { hasRole } from "../../lib/roles.js";
+import { Notice } from "../../parts/basics.js";
 import { BudgetBar, BudgetState } from "../../parts/budget.js";
 import { Field } from "../../parts/dialog.js";
 import { right, unlabelled } from "../../parts/table.js";
@@ -21,7 +22,8 @@ import { withAncestors } from "./tree.js";
 /** @import { SectionProps } from "./layout.js" */
 
 const PERIODS = new Map([["week", "per week"], ["month", "per month"], ["quarter", "per quarter"], ["once", "in total"]]);
-const ACTIONS = new Map([["warn", "Warn only"], ["stop", "Block new runs"]]);
+const ACTIONS = new Map([["warn", "Warn only"], ["stop", "Block new runs"], ["stop-production", "Stop production"]]);
+const EFFECTS = new Map([["stop", ", blocks when spent"], ["stop-production", ", blocks and stops production when spent"]]);
 const NEW_BUDGET = { name: "", tag: "", amount: "", period: "month", warn: "80", action: "warn" };
 
 /** @param {{budget: Budget}} props */
@@ -32,7 +34,9 @@ function Spending({ budget }) {
     <p>${money(spent, currency)} spent${projected !== undefined && `, ${money(projected, currency)} forecast`}.
       ${" "}<${BudgetState} budget=${budget} /></p>
     ${budget.stop && html`<small class="muted">
-      Once it is spent, new GPU runs are rejected and queued ones wait. Active runs continue.</small>`}`;
+      Once it is spent, new GPU runs are rejected and queued ones wait. Active runs continue.</small>`}
+    ${budget.stop_production && html`<${Notice} kind="warning">While it is spent, deployments with GPUs are stopped.
+      ${" "}It covers ${budget.stops_deployments?.join(", ") ?? "none at present"}.<//>`}`;
 }
 
 /** @param {{initial: BudgetForm, teams: string[], currency: string, onClose: () => void}} props */
@@ -40,7 +44,7 @@ function BudgetDialog({ initial, teams, currency, onClose }) {
   const exists = initial.name !== "";
   const describe = (/** @type {BudgetForm} */ { tenant, tag, amount, period, warn, action }) => {
     const limit = `${money(Math.round(Number(amount) * 1e6), currency)} ${PERIODS.get(period)}`;
-    return `${limit} for ${tenant || tag}, warns at ${warn}%${action === "stop" ? ", blocks when spent" : ""}`;
+    return `${limit} for ${tenant || tag}, warns at ${warn}%${EFFECTS.get(action) ?? ""}`;
   };
   /** @type {(form: BudgetForm, remove: boolean, saved?: BudgetForm) => Promise<Preview<BudgetForm>>} */
   const simulate = async (form, remove, saved) => {

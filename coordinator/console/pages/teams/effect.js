@@ -16,6 +16,7 @@ import { CardTable } from "./layout.js";
  */
 
 const OUTCOMES = new Map([
+  ["stopped", ["bad", "would be stopped"]],
   ["preempted", ["bad", "would be preempted"]],
   ["blocked", ["bad", "would be blocked from starting"]],
   ["delayed", ["warn", "would wait while others start"]],

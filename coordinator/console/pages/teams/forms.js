@@ -84,7 +84,7 @@ export function quotaRequest({ tenant, pool, model, gpus, limit, lend }, remove)
 }
 
 /** @param {Budget} budget @returns {BudgetForm} */
-export function budgetForm({ name, tenant = "", tag, amount_micro, period, warn_at_percent, stop }) {
+export function budgetForm({ name, tenant = "", tag, amount_micro, period, warn_at_percent, stop, stop_production }) {
   return {
     name,
     tenant,
@@ -92,7 +92,7 @@ export function budgetForm({ name, tenant = "", tag, amount_micro, period, warn_
     amount: String(amount_micro / 1e6),
     period,
     warn: String(warn_at_percent),
-    action: stop ? "stop" : "warn",
+    action: stop_production ? "stop-production" : stop ? "stop" : "warn",
   };
 }
 
@@ -108,7 +108,9 @@ export function budgetRequest({ tenant, tag, amount, period, warn, action }, sav
     amount_micro: amount === saved?.amount ? Math.round(Number(amount) * 1e6) : parseScaled("Amount", amount, 2) * 10_000,
     period,
     warn_at_percent: parseScaled("Warn at", warn.replace(/%\s*$/, ""), 0),
-    stop: action === "stop",
+    stop: action !== "warn",
+    // During an upgrade the leader may not know this field, so send it only when it is needed.
+    ...([action, saved?.action].includes("stop-production") && { stop_production: action === "stop-production" }),
   };
 }
 
