@@ -242,7 +242,7 @@ fn outage_and_recovery_notify_the_viewers_of_a_deployment_once() {
     start_replicas(&mut world);
 
     for run in release(&world, 1).runs.clone() {
-        finish(&mut world, run, FAILURE);
+        world.end(run, 0, FAILURE);
     }
     for _ in 0..2 {
         world.now_us += DOWN_NOTICE_US;
