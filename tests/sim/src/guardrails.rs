@@ -23,8 +23,10 @@ pub struct Guardrails {
 }
 
 impl Guardrails {
+    /// Returns `None` if no tenant has a quota. Once one has, the others can only borrow.
     pub fn quota_milli(&self, tenant: &TenantName) -> Option<u64> {
-        self.quotas.get(tenant)?.gpu_milli
+        let own = self.quotas.get(tenant).and_then(|entry| entry.gpu_milli);
+        (!self.quotas.is_empty()).then_some(own.unwrap_or(0))
     }
 
     /// Records what a command sets, and checks the runs that it creates or places.
@@ -135,12 +137,15 @@ impl Guardrails {
     /// The state shows usage only after the whole command, so borrowing is checked for a tenant's last placement only.
     fn check_quota(&self, state: &State, run: &Run, is_last: bool) -> Option<String> {
         let (id, tenant) = (run.id, &run.tenant);
-        let entry = self.quotas.get(tenant)?;
-        let quota_milli = entry.gpu_milli?;
+        let entry = self.quotas.get(tenant);
+        let quota_milli = self.quota_milli(tenant)?;
         let runs = || state.active_runs().filter(|other| other.tenant == *tenant);
 
         let used_milli: u64 = runs().map(Run::held_milli).sum();
-        if entry.limit_milli.is_some_and(|limit| used_milli > limit) {
+        if entry
+            .and_then(|entry| entry.limit_milli)
+            .is_some_and(|limit| used_milli > limit)
+        {
             return Some(format!(
                 "{id} raises the usage of {tenant} to {used_milli} milli-GPUs, above the limit in {entry:?}"
             ));

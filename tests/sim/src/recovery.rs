@@ -117,7 +117,9 @@ pub fn unexplained_shortage(state: &State, guardrails: &Guardrails) -> Option<St
 fn routed(deployment: &Deployment) -> impl Iterator<Item = &Release> {
     let releases = deployment.releases.iter();
     releases
-        .filter(|(version, _)| deployment.weight_percent(**version) > 0)
+        .filter(|(version, _)| {
+            deployment.production == Some(**version) || deployment.weight_percent(**version) > 0
+        })
         .map(|(_, release)| release)
 }
 
@@ -274,7 +276,6 @@ impl Production<'_> {
         let mut obtainable: BTreeSet<_> =
             devices.filter(|id| !node.is_device_blocked(id)).collect();
 
-        let has_quota = guardrails.quota_milli(&self.deployment.tenant).is_some();
         let mut reclaimed = BTreeSet::new();
         for key in &node.members {
             let run = &state.runs()[&key.run];
@@ -287,7 +288,7 @@ impl Production<'_> {
                 let is_borrowed = guardrails
                     .quota_milli(&run.tenant)
                     .is_some_and(|quota| rest_milli >= quota);
-                has_quota && run.spec.preemptible && is_borrowed
+                run.spec.preemptible && is_borrowed
             };
 
             if yields {

@@ -54,6 +54,23 @@ impl Releases {
             let Some(version) = deployment.production else {
                 continue;
             };
+            // A rollback may give up replicas beyond those that it was admitted with, and that production has.
+            if let Some(target) = self.targets.get(model) {
+                for (version, release) in deployment
+                    .releases
+                    .iter()
+                    .filter(|(_, release)| release.is_rollback)
+                {
+                    let floor = release
+                        .replicas
+                        .max(release.spec.replicas)
+                        .max(target.reached);
+                    self.requested
+                        .entry((model.clone(), *version))
+                        .and_modify(|requested| *requested = floor.min(*requested));
+                }
+            }
+
             let requested = self.requested[&(model.clone(), version)];
             let known = self
                 .targets
@@ -87,11 +104,13 @@ impl Releases {
         let Some(target) = self.targets.get(&deployment.model) else {
             return false;
         };
-        if version != target.version {
-            return true;
-        }
-
         let release = &deployment.releases[&version];
+        let entitled = if version == target.version {
+            target.reached
+        } else {
+            target.reached.max(release.spec.replicas)
+        };
+
         let is_draining = |run: &Run| {
             run.live_ranks().any(|rank| {
                 matches!(
@@ -103,7 +122,7 @@ impl Releases {
         let staying = replicas(state, release)
             .filter(|other| other.cancelled.is_none() && Some(other.id) >= release.restart_before)
             .filter(|other| !is_draining(other) && competes(other));
-        staying.count() <= target.reached as usize
+        staying.count() <= entitled as usize
     }
 }
 

@@ -9,6 +9,8 @@ use crate::world::World;
 use coordinator_replica::files::{FileId, FileLocations, write_quorum};
 
 const STEP_US: u64 = 250_000;
+/// Added to a step when nothing is left to repair or collect, because surveys are expensive.
+const IDLE_US: u64 = 5_000_000;
 /// Files copied per repair step. Kept low, so that faults and coordinator replacements interrupt the repair.
 const COPIES_PER_STEP: usize = 2;
 
@@ -18,6 +20,10 @@ impl World {
             return;
         }
         self.files.next_step_us = self.now_us + STEP_US;
+        if self.has_healed && self.is_garbage_collected() && self.are_files_replicated() {
+            self.files.next_step_us += IDLE_US;
+        }
+
         let m = self.files.random.usize(..self.members.len());
         self.repair(m);
         self.step_garbage();

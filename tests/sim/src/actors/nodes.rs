@@ -18,6 +18,9 @@ use platform_spec::DeviceId;
 /// Idle time after which a session is considered dead, as with the production keep-alive.
 const SESSION_TIMEOUT_US: u64 = 10_000_000;
 const WELCOME_TIMEOUT_US: u64 = 5_000_000;
+/// Time from SIGTERM to SIGKILL for a replica without open connections, as in `agent/src/supervisor/serving.rs`.
+const REPLICA_EXIT_US: u64 = 30_000_000;
+const KILLED: Exit = Exit::Signaled { signal: 9 };
 const OVERDUE_POLL_US: u64 = 20_000;
 const RECONNECT_DELAY_US: u64 = 100_000;
 
@@ -494,27 +497,11 @@ impl World {
                 if let Some(record) = self.machines[a].records.get_mut(&key) {
                     record.cause = Some(cause);
                 }
-                let mut is_batch = true;
-                let mut is_hung = false;
-                if let Some(process) = self.machines[a].processes.get_mut(&key)
-                    && process.program != Program::Batch
-                {
-                    is_hung = matches!(process.program, Program::Hung { .. });
-                    process.program = Program::Endless;
-                    is_batch = false;
+                match signal {
+                    Signal::Kill => self.exit_after(a, key, 5_000, KILLED),
+                    Signal::Terminate => self.terminate(a, key),
+                    Signal::Warn(_) => {}
                 }
-
-                // One process in five ignores SIGTERM. Endless ones stop doing so after the faults, because each would
-                // add a whole grace period to the simulation.
-                let obeys = self.random.u8(0..5) > 0 || (self.has_healed && !is_batch);
-                let (delay_us, exit) = match signal {
-                    Signal::Kill => (5_000, Exit::Signaled { signal: 9 }),
-                    Signal::Terminate if obeys && !is_hung => {
-                        (self.random.u64(1_000..900_000), Exit::Exited { code: 143 })
-                    }
-                    Signal::Terminate | Signal::Warn(_) => return,
-                };
-                self.exit_after(a, key, delay_us, exit);
             }
             // SIGKILL always succeeds in the simulation, so there are no stuck processes to examine.
             Action::Warn { .. }
@@ -526,6 +513,31 @@ impl World {
                 machine.records.remove(&key);
                 machine.processes.remove(&key);
             }
+        }
+    }
+
+    fn terminate(&mut self, a: usize, key: Key) {
+        let machine = &mut self.machines[a];
+        let Some(process) = machine.processes.get_mut(&key) else {
+            return;
+        };
+
+        // One process in five ignores SIGTERM. Endless ones stop doing so after the faults, because each would add a
+        // whole grace period to the simulation.
+        let obeys = match std::mem::replace(&mut process.program, Program::Endless) {
+            Program::Hung { .. } => false,
+            Program::Endless | Program::Replica { .. } if self.has_healed => true,
+            _ => self.random.u8(0..5) > 0,
+        };
+        if obeys {
+            let delay_us = self.random.u64(1_000..900_000);
+            self.exit_after(a, key, delay_us, Exit::Exited { code: 143 });
+        } else if machine
+            .records
+            .get(&key)
+            .is_some_and(|record| record.assignment.workload.serves)
+        {
+            self.exit_after(a, key, REPLICA_EXIT_US, KILLED);
         }
     }
 

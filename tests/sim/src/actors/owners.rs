@@ -17,6 +17,8 @@ use platform_spec::{
 const SETUP_POLL_US: u64 = 20_000;
 const UNHEALTHY_TIMEOUT_MS: u64 = 5_000;
 const START_TIMEOUT_MS: u64 = 8_000;
+/// Share of the owners' commands that replace or add replicas.
+const UPDATES_PERCENT: u8 = 51;
 const MAX_SWEEPS: u32 = 2;
 const REASON: &str = "the simulated customers need it";
 
@@ -84,14 +86,27 @@ impl World {
         self.schedule(delay_us, SimEvent::Owners);
         if self.random.u8(..5) == 0 {
             self.fail_replicas();
-        } else if let Some((kind, command)) = self.random_owner_command() {
+        } else {
+            let app = self.random.usize(..self.serving.apps.len());
+            self.act_on(app, 100);
+        }
+    }
+
+    pub(super) fn update_deployments(&mut self) {
+        for app in 0..self.serving.apps.len() {
+            self.act_on(app, UPDATES_PERCENT);
+        }
+    }
+
+    /// Sends a random command from the first `percent` of the choices.
+    fn act_on(&mut self, app: usize, percent: u8) {
+        if let Some((kind, command)) = self.random_owner_command(app, percent) {
             self.count(kind);
             self.call(Some(command));
         }
     }
 
-    fn random_owner_command(&mut self) -> Option<(&'static str, Command)> {
-        let app = self.random.usize(..self.serving.apps.len());
+    fn random_owner_command(&mut self, app: usize, percent: u8) -> Option<(&'static str, Command)> {
         let model = self.serving.apps[app].model.clone();
         let tenant = self.serving.apps[app].tenant.clone();
         let state = &self.oracle.reference;
@@ -108,7 +123,7 @@ impl World {
 
         let version = deployment?.production?;
         let reason = Some(REASON.to_owned());
-        Some(match self.random.u8(..100) {
+        Some(match self.random.u8(..percent) {
             0..14 => ("rollouts of good versions", self.deploy(app, Quality::Good)),
             14..22 => {
                 let quality = match self.random.u8(..4) {
@@ -145,13 +160,15 @@ impl World {
                     reason,
                 }),
             ),
-            46..64 if self.serving.sweeps < MAX_SWEEPS => ("sweeps", self.sweep(tenant)),
-            64..72 => ("workspaces", self.workspace(tenant)),
-            72..77 => ("budgets that stop runs", budget(tenant, false)),
-            77..80 if has_new_rules => ("budgets that stop production", budget(tenant, true)),
-            80..89 => ("policy changes", self.random_policy(&model)),
-            89..96 => ("quotas fitted to production", self.tight_quota(&tenant)),
-            96.. => ("replicas' nodes drained", self.drain_replica()?),
+            46..UPDATES_PERCENT => ("replicas' nodes drained", self.drain_replica()?),
+            UPDATES_PERCENT..68 if self.serving.sweeps < MAX_SWEEPS => {
+                ("sweeps", self.sweep(tenant))
+            }
+            68..76 => ("workspaces", self.workspace(tenant)),
+            76..81 => ("budgets that stop runs", budget(tenant, false)),
+            81..83 if has_new_rules => ("budgets that stop production", budget(tenant, true)),
+            83..93 => ("policy changes", self.random_policy(&model)),
+            93.. => ("quotas fitted to production", self.tight_quota(&tenant)),
             _ => return None,
         })
     }

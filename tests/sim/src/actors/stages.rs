@@ -71,7 +71,11 @@ impl World {
                 }
                 Stage::CapacityRestored
             }
-            Stage::CapacityRestored | Stage::CleanUp => Stage::CleanUp,
+            Stage::CapacityRestored => {
+                self.update_deployments();
+                Stage::Updated
+            }
+            Stage::Updated | Stage::CleanUp => Stage::CleanUp,
         };
 
         self.log_line(|| format!("stage {stage:?} begins"));

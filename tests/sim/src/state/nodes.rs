@@ -59,7 +59,7 @@ pub struct Process {
 pub enum Program {
     /// Exits by itself.
     Batch,
-    /// Runs until it is stopped, and answers no requests: a trial, a workspace, or a stopping replica.
+    /// Runs until it is stopped, and answers no requests: a trial, a workspace, or a process that is stopping.
     Endless,
     /// Answers requests from `ready_us` on.
     Replica { ready_us: u64 },

@@ -19,6 +19,8 @@ pub enum Stage {
     ReplicasFailed,
     /// Nodes are back in service, quotas cover production, and no budget is set to stop it.
     CapacityRestored,
+    /// Each owner has begun a rollout, a rollback or a restart, or has had a node drained.
+    Updated,
     /// Users stop all endless work and lift all limits, so that every run can end.
     CleanUp,
 }
