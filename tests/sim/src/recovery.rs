@@ -54,7 +54,7 @@ pub struct Cluster<'a> {
     pub answering: BTreeSet<RunId>,
 }
 
-/// The time for which each duty has been open in the current stage. It adds up, so that flapping does not reset it.
+/// The time for which each duty has been open in the current stage.
 #[derive(Default)]
 pub struct Recovery {
     open_us: BTreeMap<(ModelName, Duty), u64>,
@@ -66,7 +66,15 @@ impl Recovery {
         let mut is_settled = true;
         for production in cluster.productions() {
             let model = &production.deployment.model;
-            for duty in production.open_duties() {
+            let duties = production.open_duties();
+            // Each outage has its own notices. Other times add up, so that flapping does not reset them.
+            for notice in [Duty::NotifyDown, Duty::NotifyDegraded] {
+                if !duties.contains(&notice) {
+                    self.open_us.remove(&(model.clone(), notice));
+                }
+            }
+
+            for duty in duties {
                 is_settled = false;
                 let open_us = self.open_us.entry((model.clone(), duty)).or_default();
                 *open_us += CHECK_INTERVAL_US;

@@ -8,6 +8,24 @@ const MAX_SEEDS_PER_DEFECT: u64 = 100;
 const CHECKED_INVARIANTS: [&str; 14] = [
     "I1", "I2", "I3", "I4", "I5", "I6", "I7", "I9", "I10", "I11", "I12", "I13", "I14", "I15",
 ];
+/// I15 would also hold if the platform rejected the commands that put it to the test.
+const EXPECTED_EVENTS: [&str; 15] = [
+    "budgets that stop production",
+    "budgets that stop runs",
+    "deployments restarted",
+    "deployments scaled",
+    "policy changes",
+    "production complete",
+    "proposed: steps of rolling updates",
+    "quotas fitted to production",
+    "replicas hung",
+    "replicas' nodes drained",
+    "rollbacks",
+    "rollouts of bad versions",
+    "rollouts of good versions",
+    "sweeps",
+    "workspaces",
+];
 
 #[test]
 fn invariants_hold_in_50_random_simulations() {
@@ -24,6 +42,14 @@ fn assert_invariants_hold(seeds: u64) {
     let outcomes = simulate_all(1..seeds + 1, None, true);
     let Some(failed) = outcomes.iter().find(|outcome| outcome.violation.is_some()) else {
         assert_eq!(outcomes.len() as u64, seeds);
+        for kind in EXPECTED_EVENTS {
+            assert!(
+                outcomes
+                    .iter()
+                    .any(|outcome| outcome.faults.contains_key(kind)),
+                "no seed has {kind}"
+            );
+        }
         return;
     };
     let seed = failed.seed;

@@ -101,7 +101,7 @@ impl World {
     /// Sends a random command from the first `percent` of the choices.
     fn act_on(&mut self, app: usize, percent: u8) {
         if let Some((kind, command)) = self.random_owner_command(app, percent) {
-            self.count(kind);
+            self.serving.call_kinds.insert(self.calls.len(), kind);
             self.call(Some(command));
         }
     }
@@ -283,6 +283,7 @@ impl World {
     /// Builds a policy that usually would not admit the releases so far.
     fn random_policy(&mut self, model: &ModelName) -> Command {
         let mut policy = policy();
+        policy.version = self.oracle.reference.policy().version;
         if self.random.u8(..4) > 0 {
             policy.required_tags.insert(LATE_TAG.to_owned(), Vec::new());
         }

@@ -337,6 +337,12 @@ impl World {
                     let name = format!("call-{call}");
                     self.oracle.record_acknowledgement(self.now_us, &name, run);
                 }
+
+                if let Some(kind) = self.serving.call_kinds.remove(&call)
+                    && !matches!(events[..], [Event::Rejected { .. }])
+                {
+                    self.count(kind);
+                }
             }
             Response::NotApplied { leader } if attempt == pending.attempt => {
                 let leader = leader.and_then(|id| self.position(id));

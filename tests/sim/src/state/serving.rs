@@ -2,7 +2,7 @@
 
 use coordinator_core::commands::Command;
 use platform_spec::{ModelName, TenantName};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Name of a sweep's trials, which run until they are stopped.
 pub const SWEEP_NAME: &str = "sweep";
@@ -52,6 +52,8 @@ pub struct Serving {
     pub apps: Vec<App>,
     /// Commands that set the cluster up. Each is sent when the previous one has been applied.
     pub setup: VecDeque<Command>,
+    /// Label of each owner's call, under which it is counted once it is accepted.
+    pub call_kinds: BTreeMap<usize, &'static str>,
     pub sweeps: u32,
     /// Consecutive checks in which the current stage had nothing left to wait for.
     pub settled_checks: u32,
