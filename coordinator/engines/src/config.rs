@@ -8,6 +8,8 @@ use serde_json::Value;
 
 /// How much of [`Weights::config`] to read.
 pub const HEADER_BYTES: u64 = 4 << 20;
+/// Assumed for a GGUF vocabulary that does not end within the header.
+const LARGE_VOCABULARY: u64 = 1 << 18;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum ModelConfig {
@@ -32,6 +34,8 @@ pub struct Architecture {
     pub(crate) has_audio_input: bool,
     /// Only for GGUF: the other engines detect it.
     pub(crate) pooling: Option<Pooling>,
+    /// Only for GGUF: the memory that llama.cpp allocates for the logits of each pooled token.
+    pub(crate) logit_bytes: u64,
 }
 
 /// How an embedding model or a reranker reduces a text to one result.
@@ -144,6 +148,7 @@ fn from_transformers(outer: &Value) -> Architecture {
             || outer["audio_token_index"].is_u64()
             || outer.to_string().contains("num_mel_bins"),
         pooling: None,
+        logit_bytes: 0,
     }
 }
 
@@ -215,6 +220,10 @@ fn from_gguf(metadata: &Value, path: &str) -> ModelConfig {
         None => is_cross_encoder.then_some(Pooling::Rank),
     };
 
+    let vocabulary = dimension(&metadata["tokenizer.ggml.tokens"]["length"]);
+    // An encoder has only the output buffer. A decoder also computes the logits.
+    let logit_copies = if family.contains("bert") { 1 } else { 2 };
+
     ModelConfig::Model(Architecture {
         heads,
         max_context: get("context_length")
@@ -229,5 +238,6 @@ fn from_gguf(metadata: &Value, path: &str) -> ModelConfig {
         is_float32: false,
         has_audio_input: false,
         pooling,
+        logit_bytes: vocabulary.unwrap_or(LARGE_VOCABULARY) * 4 * logit_copies,
     })
 }

@@ -1,11 +1,12 @@
 //! Reads the metadata at the start of a GGUF file, version 2 or 3.
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 const STRING: u64 = 8;
 const ARRAY: u64 = 9;
 
-/// Returns the integers and strings that are complete in `header`, or `None` if it is not GGUF. Other values are null.
+/// Returns the integers and strings that are complete in `header`, or `None` if it is not GGUF.
+/// An array becomes an object with its `length`, and other values are null.
 /// Converters write the architecture before the vocabulary, so a small part of the file is enough.
 pub(crate) fn metadata(header: &[u8]) -> Option<Map<String, Value>> {
     let mut reader = Reader(header.strip_prefix(b"GGUF")?);
@@ -52,6 +53,6 @@ impl<'a> Reader<'a> {
         }
         let (kind, length) = (self.integer(4)?, self.integer(8)?);
         (0..length).try_for_each(|_| self.scalar(kind).map(drop))?;
-        Some((key, Value::Null))
+        Some((key, json!({ "length": length })))
     }
 }

@@ -18,6 +18,7 @@ const LLAMA_SLOTS: u64 = 4;
 const MIN_LLAMA_BATCH: u64 = 512;
 /// llama.cpp's buffers grow with its batch size.
 const MAX_LLAMA_BATCH: u64 = 8192;
+const MAX_LOGIT_BYTES: u64 = 4 << 30;
 /// llama.cpp rounds the context of a slot up to a multiple of this.
 const CONTEXT_STEP: u64 = 256;
 
@@ -115,6 +116,14 @@ fn pooling(model: &Architecture, flags: Flags<'_>) -> Option<Pooling> {
     }
 }
 
+/// Returns the batch size for pooling. Its logits take at most a quarter of the free memory, which other replicas share.
+fn default_batch(model: &Architecture, context_tokens: u64, free_bytes: u64) -> u64 {
+    let fitting = (free_bytes / 4).min(MAX_LOGIT_BYTES) / model.logit_bytes.max(1);
+    context_tokens
+        .min(fitting - fitting % CONTEXT_STEP)
+        .clamp(MIN_LLAMA_BATCH, MAX_LLAMA_BATCH)
+}
+
 pub(crate) fn estimate(
     model: &Architecture,
     size_bytes: u64,
@@ -135,7 +144,7 @@ pub(crate) fn estimate(
         let bytes = model.cache.as_ref()?.bytes(tokens, tensor);
         Some(bytes.saturating_mul(width).div_ceil(pipeline))
     };
-    let overhead_mib = WORKING_MIB
+    let mut overhead_mib = WORKING_MIB
         + device
             .gpu_model
             .map_or(0, |_| (device.available_mib / 10).max(MIN_MARGIN_MIB));
@@ -187,7 +196,11 @@ pub(crate) fn estimate(
             let given = flags
                 .count("--ubatch-size -ub")?
                 .or(flags.count("--batch-size -b")?);
-            let batch = given.unwrap_or(context_tokens.clamp(MIN_LLAMA_BATCH, MAX_LLAMA_BATCH));
+            let free_bytes = spare_bytes.saturating_sub(cache_bytes(cache_tokens).unwrap_or(0));
+            let batch = given.unwrap_or(default_batch(model, context_tokens, free_bytes));
+            if gpus == 0 {
+                overhead_mib += (batch * model.logit_bytes).div_ceil(MIB);
+            }
             context_tokens = context_tokens.min(batch);
             added = format!("{added} --batch-size {batch} --ubatch-size {batch}");
         }

@@ -457,3 +457,15 @@ fn llama_cpp_pools_texts_as_long_as_the_plan_says() {
         assert_eq!(plan.memory.context_tokens, context);
     }
 }
+
+#[test]
+fn logits_of_a_pooled_batch_are_limited_and_reserved() {
+    // Without a vocabulary in the header, each token's logits count as 1 MiB.
+    let long = gguf_encoder("context_length", 8192);
+    for (flags, tokens) in [("", 4096), ("-ub 8192", 8192)] {
+        let flags = format!("--pooling mean -c 8192 {flags}");
+        let memory = planned(&long, 0, None, &flags).expect("fits").memory;
+        assert_eq!(memory.context_tokens, tokens);
+        assert_eq!(memory.overhead_mib, 1024 + tokens);
+    }
+}
