@@ -1,6 +1,6 @@
 """Checks our flags, paths and metric names against the source of the pinned vLLM and SGLang.
 
-Neither runs without a GPU. This downloads their wheels without dependencies, and reads the Python files in them. It
+Both are built for GPUs. This downloads their wheels without dependencies, and reads the Python files in them. It
 installs and executes nothing of theirs. The names come from the product's own code, so the check cannot fall behind it.
 """
 
@@ -14,23 +14,28 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT / "sdk/python"))
 
-from engineersofai_platform.engines import gpus, presets  # noqa: E402
+from engineersofai_platform.engines import gpus, parsers, presets  # noqa: E402
 
 # The files that declare flags by name, and those whose annotated fields become flags.
 FLAG_FILES = {
     "vllm": (r"engine/arg_utils|entrypoints/.*cli_args", r"entrypoints/.*cli_args"),
     "sglang": (r"srt/server_args|srt/arg_groups/fields/.*", r"srt/arg_groups/fields/.*"),
 }
+TOOL_PARSERS = [*parsers.TOOL_PARSERS.values(), *(name for name, _ in parsers.PARSERS_BY_TYPE.values())]
+REASONING_PARSERS = [name for name, _ in parsers.REASONING_PARSERS.values()]
+REASONING_PARSERS += [name for _, name in parsers.PARSERS_BY_TYPE.values()]
 # What the presets rely on besides names: a description, the files, and text in them.
 ASSUMPTIONS = {
     "vllm": [
         ("--max-model-len auto", "config/model", "-1 or 'auto'"),
         ("the LoRA ranks", "config/lora", ", ".join(map(str, presets.LORA_RANKS))),
         ("the fraction is of total memory", "v1/worker/utils", "total_memory * gpu_memory_utilization"),
-        *((f"parser {name}", "tool_parsers/__init__", f'"{name}": (') for name in presets.TOOL_PARSERS.values()),
+        *((f"parser {name}", "tool_parsers/__init__", f'"{name}": (') for name in TOOL_PARSERS),
+        *((f"reasoning parser {name}", "reasoning/__init__", f'"{name}": (') for name in REASONING_PARSERS),
     ],
     "sglang": [
         ("--tool-call-parser auto", "srt/server_args", '["auto"] + tool_call_parser_choices'),
+        ("--reasoning-parser auto", "srt/server_args", '["auto"] + reasoning_parser_choices'),
         ("the fraction is of free memory", "srt/mem_cache/kv_cache_configurator", "pre_model_load_memory * (1 -"),
     ],
 }
@@ -45,8 +50,8 @@ def ours(path, pattern):
 def preset_command(engine, folder):
     """Returns the preset's command with every optional flag."""
     (folder / "adapter_config.json").write_text('{"r": 8}')
-    (folder / "chat_template.jinja").write_text("<tool_call>")
-    (folder / "tokenizer.json").touch()
+    (folder / "chat_template.jinja").write_text("<tool_call> enable_thinking")
+    (folder / "tokenizer.json").write_text('["</think>"]')
     environment = {"PLATFORM_SERVE_SOCKET": "socket", "PORT": "1"}
     half = gpus.Gpu(granted_mib=40_000, free_mib=80_000, total_mib=80_000)
     return presets.PRESETS[engine](presets.Replica("chat", folder, folder, [half], [], environment))
@@ -71,7 +76,7 @@ def checks(engine, wheel, command):
         yield variable, variable in source("envs|srt/environ")
     everything = source("(?!test/).*")
     routes = set(re.findall(r'(?:\.get|\.post|\.api_route|Mount)\(\s*"(/[^"]*)"', everything))
-    forwarded = ours("gateway/src/core/llm/request.rs", r'"(/v1/[a-z/]+)"')
+    forwarded = ours("gateway/src/core/llm/routes.rs", r'const \w+: &str = "(/v1/[a-z/_]+)"')
     for path in sorted({*forwarded, *ours("coordinator/engines/src/plan.rs", r'"(/\w+)"'), "/metrics"}):
         yield path, path in routes
     # In a list of names, the later ones are those of earlier versions.
