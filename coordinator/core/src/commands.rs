@@ -199,6 +199,7 @@ commands! {
     Restart(Restart) = "deployment.restart",
     ReplaceReplica(ReplaceReplica) = "deployment.replace-replica",
     MakeRoom(MakeRoom) = "deployment.make-room",
+    EndStuckRollout(EndStuckRollout) = "deployment.stuck-rollout",
     NoteOutage(NoteOutage) = "deployment.outage",
     NoteDrift(NoteDrift) = "deployment.drift",
     NoteAccuracy(NoteAccuracy) = "deployment.accuracy",

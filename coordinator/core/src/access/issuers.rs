@@ -72,10 +72,15 @@ impl State {
         Some((issuer, parents))
     }
 
+    /// False if the actor also has a tenant-admin's token, as a demoted administrator or a namesake does.
     fn is_platform_admin_actor(&self, actor: &str) -> bool {
+        let tokens = self.tokens_of_actor(actor, Role::TenantAdmin);
+        if tokens.iter().any(|token| token.role == Role::TenantAdmin) {
+            return false;
+        }
+
         let account_role = user_of(actor).and_then(|user| Some(self.account(&user).ok()?.role));
-        account_role == Some(Role::PlatformAdmin)
-            || !self.tokens_of_actor(actor, Role::PlatformAdmin).is_empty()
+        account_role == Some(Role::PlatformAdmin) || !tokens.is_empty()
     }
 
     /// Includes revoked and expired tokens.

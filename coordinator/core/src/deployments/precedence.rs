@@ -73,13 +73,21 @@ impl State {
 
         let (urgent, count) = match release.established_replicas {
             // Replicas that keep failing must not preempt the version that would fix them.
-            Some(count) if release.unready_ends > 0 => (Precedence::Rollout, count),
+            Some(count) if release.is_crash_looping() => (Precedence::Rollout, count),
             Some(count) => (Precedence::Recovery, count),
             None if self.fits_in_place_of_production(deployment, release, sample) => (
                 Precedence::Rollout,
                 replicas_taken_over(deployment, release),
             ),
             None => (Precedence::Growth, 0),
+        };
+
+        // The room that production has given up must not go to another deployment's rollout.
+        let owed = deployment.owed_replicas(release).min(count);
+        let precedence_at = |position| match position {
+            _ if position < owed => Precedence::Recovery,
+            _ if position < count => urgent,
+            _ => Precedence::Growth,
         };
 
         let outgoing = self.replica_sets(release).outgoing;
@@ -90,16 +98,7 @@ impl State {
         (0..)
             .zip(staying)
             .filter(|(_, run)| needs_quota(run))
-            .map(|(position, run)| {
-                (
-                    run,
-                    if position < count {
-                        urgent
-                    } else {
-                        Precedence::Growth
-                    },
-                )
-            })
+            .map(|(position, run)| (run, precedence_at(position)))
             .collect()
     }
 

@@ -127,8 +127,8 @@ impl State {
     }
 
     fn fail_if_replicas_cannot_start(&self, release: &mut Release) {
-        let is_starting =
-            release.phase == ReleasePhase::Starting || release.rolling_update.is_some();
+        let is_starting = release.phase == ReleasePhase::Starting
+            || (release.phase == ReleasePhase::Promoting && self.rules >= PRODUCTION_LEVEL);
         if is_starting && release.unready_ends >= MAX_STARTUP_FAILURES {
             let last = release.failure.take().unwrap_or_default();
             let reason = format!(
@@ -179,6 +179,10 @@ impl State {
         events: &mut Vec<Event>,
     ) -> Result<(), Rejection> {
         let admitted = self.admit_replica(tenant, release, is_replacement)?;
+        if self.rules >= PRODUCTION_LEVEL && !is_replacement && release.unready_ends == 0 {
+            // A rule that rejected this replica has been lifted.
+            release.failure = None;
+        }
 
         // Back off after start-up failures, as for a failed run.
         let wait_ms = match release.unready_ends {

@@ -1,7 +1,8 @@
 //! Commands that stop running replicas so that others can take their places. Reconciliation starts those.
 
+use super::rollout::cut_over;
 use super::rules::{changed, not_served};
-use super::types::{Release, ReleasePhase, RollingUpdate};
+use super::types::{FINAL_STEP_PERCENT, Release, ReleasePhase, RollingUpdate};
 use crate::audit::{Record, release_subject};
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{ModelName, PRODUCTION_LEVEL, RunId};
@@ -145,6 +146,7 @@ impl CommandHandler for MakeRoom {
         state.release_mut(&self.model, self.version)?.rolling_update = Some(RollingUpdate {
             old_replicas,
             max_percent: 0,
+            freed_us: None,
         });
 
         let mut events = vec![changed(&self.model)];
@@ -167,5 +169,59 @@ impl CommandHandler for MakeRoom {
             "stop",
             &Vec::from_iter(self.stop.iter().map(RunId::to_string)),
         )
+    }
+}
+
+/// End a rollout that is stuck and keeps production short, so that one version gets all the room.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct EndStuckRollout {
+    pub model: ModelName,
+    pub version: u64,
+    pub cause: String,
+}
+
+impl CommandHandler for EndStuckRollout {
+    fn feature_level(&self) -> u32 {
+        PRODUCTION_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        let time_us = state.time_us;
+        // A version that has passed its canary and serves most requests is kept.
+        let keeps_new = state.deployments.get(&self.model).and_then(|deployment| {
+            let new = deployment
+                .releases
+                .get(&self.version)
+                .filter(|new| deployment.is_successor(new))?;
+            Some(
+                new.canary_percent == FINAL_STEP_PERCENT
+                    && deployment.weight_percent(self.version) >= 50,
+            )
+        });
+        let Some((keeps_new, deployment)) = keeps_new.zip(state.deployments.get_mut(&self.model))
+        else {
+            return Ok(Vec::new());
+        };
+
+        if keeps_new {
+            cut_over(deployment, self.version, time_us);
+        } else {
+            let reason = format!(
+                "it found no room, and production needs its replicas back: {}",
+                self.cause
+            );
+            state
+                .release_mut(&self.model, self.version)?
+                .fail(reason, time_us);
+        }
+        Ok(vec![changed(&self.model)])
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        release_subject(&self.model, self.version)
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default().with("cause", &self.cause)
     }
 }

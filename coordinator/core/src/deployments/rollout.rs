@@ -12,6 +12,9 @@ use coordinator_admission::releases::Goal;
 use platform_spec::{ModelName, PRODUCTION_LEVEL, PROVISIONING_LEVEL, RunId};
 use std::collections::BTreeSet;
 
+/// How long a new version waits for production to come back from a fault, before it takes over without a canary.
+const RECOVERY_WAIT_US: u64 = 60_000_000;
+
 impl State {
     /// Reconciles the deployments until none changes, and appends the resulting events.
     pub(crate) fn reconcile_deployments(&mut self, events: &mut Vec<Event>) {
@@ -177,9 +180,20 @@ impl State {
     ) {
         let time_us = self.time_us;
         let tenant = deployment.tenant.clone();
+        let old_runs = deployment
+            .production_release()
+            .into_iter()
+            .flat_map(|old| &old.runs);
+        let is_freed = old_runs
+            .filter_map(|id| self.runs.get(id))
+            .all(|run| run.cancelled.is_none());
         let Some(release) = deployment.releases.get_mut(&version) else {
             return;
         };
+        if is_freed && let Some(update) = &mut release.rolling_update {
+            update.freed_us.get_or_insert(time_us);
+        }
+
         if release.phase == ReleasePhase::Validating {
             match release.validation.and_then(|run| self.runs.get(&run)) {
                 None => match self.admit(&tenant, None, release.spec.validation()) {
@@ -231,7 +245,7 @@ impl State {
         }
         if release.phase == ReleasePhase::Promoting && release.canary_percent == FINAL_STEP_PERCENT
         {
-            if !release.is_paused && (is_complete || (ready > 0 && old_ready == 0)) {
+            if !release.is_paused && is_complete {
                 cut_over(deployment, version, time_us);
             }
             return;
@@ -256,6 +270,14 @@ impl State {
             .production
             .filter(|production| *production != version)
             .and_then(|production| deployment.releases.get(&production));
+        let down_us = deployment
+            .outage
+            .map_or(0, |outage| self.time_us - outage.since_us);
+        let is_recovering = self.rules >= PRODUCTION_LEVEL
+            && down_us < RECOVERY_WAIT_US
+            && incumbent.is_some_and(|incumbent| {
+                !incumbent.runs.is_empty() && !incumbent.is_crash_looping()
+            });
         let has_incumbent = incumbent.is_some_and(|incumbent| {
             incumbent.phase == ReleasePhase::Serving
                 && incumbent.runs.iter().any(|run| self.is_replica_ready(*run))
@@ -268,7 +290,7 @@ impl State {
         if has_incumbent && !skips_canary {
             release.canary_percent = CANARY_WEIGHTS_PERCENT[0];
             release.enter(ReleasePhase::Promoting, time_us);
-        } else {
+        } else if skips_canary || !is_recovering {
             finish_rollout(deployment, version, time_us);
         }
     }
@@ -359,7 +381,7 @@ fn finish_rollout(deployment: &mut Deployment, version: u64, at_us: u64) {
 }
 
 /// Routes all production traffic to `version`, and retires the previous version gracefully.
-fn cut_over(deployment: &mut Deployment, version: u64, at_us: u64) {
+pub(super) fn cut_over(deployment: &mut Deployment, version: u64, at_us: u64) {
     for release in deployment.releases.values_mut() {
         release.rolling_update = None;
     }

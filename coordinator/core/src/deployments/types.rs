@@ -50,6 +50,8 @@ pub struct RollingUpdate {
     pub old_replicas: u32,
     /// The new version's share of the ready replicas, which limits its share of the traffic.
     pub max_percent: u32,
+    /// When the old replicas that were stopped last had ended.
+    pub freed_us: Option<u64>,
 }
 
 /// The rollout of one model version.
@@ -227,6 +229,19 @@ impl Deployment {
             && self.production_release().is_some()
     }
 
+    /// Returns how many replicas of a rolling update make up for those that production has given up.
+    pub fn owed_replicas(&self, release: &Release) -> u32 {
+        let established = self
+            .production_release()
+            .and_then(|old| old.established_replicas);
+        release
+            .rolling_update
+            .zip(established)
+            .map_or(0, |(update, old)| {
+                (old.saturating_sub(update.old_replicas) * release.replicas).div_ceil(old.max(1))
+            })
+    }
+
     /// Returns a release's replica count, less those that have made room for a rolling update.
     pub fn desired_replicas(&self, release: &Release) -> u32 {
         let updates = self
@@ -332,6 +347,11 @@ impl Release {
             },
             ..replica
         }
+    }
+
+    /// Whether replicas keep ending before they are ready, so that waiting for them is unlikely to help.
+    pub fn is_crash_looping(&self) -> bool {
+        self.unready_ends >= 2
     }
 
     pub fn can_scale_to_zero(&self) -> bool {

@@ -1,6 +1,7 @@
 //! Explains why production has fewer ready replicas than it should.
 
 use super::reasons::explain;
+use super::waiting::WaitKind;
 use coordinator_core::deployments::Deployment;
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
@@ -30,9 +31,7 @@ pub fn outage_cause(state: &State, deployment: &Deployment) -> Option<String> {
 
     let mut releases = deployment.releases.iter();
     if let Some((version, _)) = releases.find(|(_, other)| other.rolling_update.is_some()) {
-        return Some(format!(
-            "replicas have made room for the rollout of v{version}"
-        ));
+        return Some(format!("replicas have made room for v{version}"));
     }
 
     let is_replacement = sets.ready.len() < release.established_replicas.unwrap_or(0) as usize;
@@ -50,15 +49,20 @@ pub fn outage_cause(state: &State, deployment: &Deployment) -> Option<String> {
 /// Describes a replica that is not ready.
 pub fn replica_status(state: &State, run: &Run) -> String {
     let id = run.id;
+    if state.is_held(run) && run.prefetch.is_none() {
+        return format!(
+            "{id} waits for a back-off, because earlier replicas ended before they were ready"
+        );
+    }
     if run.phase == RunPhase::Queued || run.awaits_host() {
-        let summary = explain(state, run).summary;
-        if run.spec.preemptible {
+        let wait = explain(state, run);
+        if run.spec.preemptible && wait.tier != WaitKind::NextPlan {
             return format!(
-                "{id} waits: the quota of tenant {} has no room for it, and {summary}",
-                run.tenant
+                "{id} waits: the quota of tenant {} has no room for it, and {}",
+                run.tenant, wait.summary
             );
         }
-        return format!("{id} waits: {summary}");
+        return format!("{id} waits: {}", wait.summary);
     }
 
     let rank = run.live_ranks().next();

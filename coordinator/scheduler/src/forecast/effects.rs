@@ -21,6 +21,8 @@ const HORIZON_US: u64 = 5 * 60 * 1_000_000;
 /// What a change does to a run, the most disruptive first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
+    /// It is a replica, and a budget stops production.
+    Stopped,
     Preempted,
     /// A quota or budget keeps it in the queue.
     Blocked,
@@ -40,6 +42,7 @@ pub enum Outcome {
 impl Outcome {
     pub fn as_str(self) -> &'static str {
         match self {
+            Self::Stopped => "stopped",
             Self::Preempted => "preempted",
             Self::Blocked => "blocked",
             Self::Delayed => "delayed",
@@ -89,7 +92,10 @@ impl Effects {
 
     fn outcome(&self, run: &Run) -> Option<(Outcome, Option<String>)> {
         let (without, with) = (&self.without.state, &self.with.state);
-        let unchanged = without.runs().get(&run.id)?;
+        let Some(unchanged) = without.runs().get(&run.id) else {
+            // The change has brought a replica back.
+            return (run.phase == RunPhase::Active).then_some((Outcome::Started, None));
+        };
         match (
             self.without.preemption_of(run.id),
             self.with.preemption_of(run.id),
@@ -121,6 +127,7 @@ impl Effects {
                 Outcome::Started,
                 note(borrows(with, run), "on borrowed GPUs"),
             )),
+            (true, false) if run.cancelled.is_some() => Some((Outcome::Stopped, None)),
             (was_starting, false) => match (
                 blocking_limit(without, unchanged),
                 blocking_limit(with, run),

@@ -26,7 +26,8 @@ pub fn due_commands(state: &State, now_us: u64) -> Vec<Command> {
         }
 
         if state.rules() >= PRODUCTION_LEVEL {
-            due.extend(rolling_update::next_step(state, deployment, now_us));
+            let step = rolling_update::next_step(state, deployment, now_us);
+            due.extend(step.or_else(|| rolling_update::end_if_stuck(state, deployment, now_us)));
             due.extend(awaits_reconciliation(state, deployment).then_some(Command::Tick));
             due.extend(outage_notice(state, deployment, now_us));
         }
@@ -55,6 +56,13 @@ fn outage_notice(state: &State, deployment: &Deployment, now_us: u64) -> Option<
         DEGRADED_NOTICE_US
     };
     if health <= outage.notified || now_us < outage.since_us.saturating_add(delay_us) {
+        return None;
+    }
+
+    // The gaps of a rolling update are expected, and one that is stuck ends by itself.
+    let old = deployment.production_release()?;
+    let kept = deployment.desired_replicas(old);
+    if health == Health::Degraded && kept < old.replicas && state.ready_replicas(old) >= kept {
         return None;
     }
 

@@ -3,6 +3,7 @@
 //! By then the planner has tried idle GPUs, borrowing and preemption. A replica is stopped only if the new one would
 //! fit without it, and the next only once the lost capacity serves again. At least half of the ready replicas stay.
 
+use crate::explain::replica_status;
 use crate::fit::fits_without;
 use coordinator_admission::runs::min_memory_mib;
 use coordinator_core::commands::{self, Command};
@@ -11,11 +12,13 @@ use coordinator_core::nodes::Node;
 use coordinator_core::quotas::CommittedQuota;
 use coordinator_core::runs::{Rank, Run, RunPhase};
 use coordinator_core::state::State;
-use platform_spec::{PoolName, RankDemand, RunId, TenantName};
+use platform_spec::{PoolName, Precedence, RankDemand, RunId, TenantName};
 use std::collections::BTreeSet;
 
 /// How long the planner gets to find room in another way.
 const BLOCKED_US: u64 = 3_000_000;
+/// How long a rollout without room may keep production short.
+const STUCK_US: u64 = 30_000_000;
 
 pub(super) fn next_step(state: &State, deployment: &Deployment, now_us: u64) -> Option<Command> {
     let releases = || deployment.releases.values();
@@ -27,10 +30,48 @@ pub(super) fn next_step(state: &State, deployment: &Deployment, now_us: u64) -> 
     releases()
         .filter(|release| !release.phase.is_ended())
         .find_map(|release| {
-            let blocked = blocked_run(state, release, now_us)?;
+            let blocked = blocked_run(state, release, now_us)
+                .filter(|run| !state.is_budget_blocked(&run.tenant, &run.spec))?;
             replace_outgoing(state, deployment, release, blocked)
                 .or_else(|| displace_production(state, deployment, release, blocked))
         })
+}
+
+/// Ends a rollout that did not get the room that production gave up, or that holds the room that production needs.
+pub(super) fn end_if_stuck(state: &State, deployment: &Deployment, now_us: u64) -> Option<Command> {
+    let since_us = now_us.checked_sub(STUCK_US)?;
+    deployment
+        .outage
+        .filter(|outage| outage.since_us <= since_us)?;
+    let old = deployment.production_release()?;
+
+    let mut successors = deployment
+        .releases
+        .values()
+        .filter(|new| deployment.is_successor(new));
+    successors.find_map(|new| {
+        let blocked = blocked_run(state, new, since_us)?;
+        let placed: Vec<&Run> = runs(state, &new.runs)
+            .filter(|run| run.phase == RunPhase::Active)
+            .collect();
+
+        let freed_us = new.rolling_update.and_then(|update| update.freed_us);
+        let missed_room = freed_us.is_some_and(|at_us| at_us <= since_us)
+            && placed.len() < deployment.owed_replicas(new) as usize;
+        let holds_room = !placed.is_empty()
+            && !old.is_crash_looping()
+            && blocked_run(state, old, since_us)
+                .and_then(|run| RoomCheck::new(state, run))
+                .is_some_and(|room| room.fits_without(&placed));
+
+        (missed_room || holds_room).then(|| {
+            Command::EndStuckRollout(commands::EndStuckRollout {
+                model: deployment.model.clone(),
+                version: new.spec.request.version,
+                cause: replica_status(state, blocked),
+            })
+        })
+    })
 }
 
 fn runs<'a>(
@@ -53,8 +94,7 @@ fn blocked_run<'a>(state: &'a State, release: &'a Release, now_us: u64) -> Optio
         .collect();
 
     let first = *unready.first()?;
-    (unready.iter().all(is_blocked) && !state.is_budget_blocked(&first.tenant, &first.spec))
-        .then_some(first)
+    unready.iter().all(is_blocked).then_some(first)
 }
 
 fn replace_outgoing(
@@ -113,6 +153,13 @@ fn displace_production(
     }
 
     let old_replicas = old.established_replicas?;
+    // A replica that is only starting again keeps its place.
+    let is_recovering =
+        old_ready < old_replicas.min(deployment.desired_replicas(old)) && !old.is_crash_looping();
+    if is_recovering && !new.is_rollback && new.canary_percent != FINAL_STEP_PERCENT {
+        return None;
+    }
+
     let has_full_capacity =
         new_ready * old_replicas >= old_replicas.saturating_sub(old_ready) * new.replicas;
     let max_ready = match old_ready + new_ready {
@@ -230,10 +277,36 @@ impl<'a> RoomCheck<'a> {
         );
         let added_mib = needed_mib.saturating_sub(ranks().map(Rank::gpu_memory_mib).sum());
         let is_gone = |run: &Run| replicas.iter().any(|replica| replica.id == run.id);
+        let mut committed = CommittedQuota::without(self.state, is_gone);
+        for rival in self.rivals() {
+            let demand = self.state.demand_in(self.pool, &rival.spec);
+            if committed.try_add(rival, 1) && fits_without(node, &demand, replicas) {
+                return false;
+            }
+        }
+
         self.state
             .exceeded_memory_cap(&self.run.spec, added_mib, |_| 0)
             .is_none()
-            && CommittedQuota::without(self.state, is_gone).try_add(self.run, 1)
+            && committed.try_add(self.run, 1)
+    }
+
+    /// Returns the waiting replicas of other deployments that would get a freed place first.
+    fn rivals(&self) -> impl Iterator<Item = &'a Run> {
+        let others = self
+            .state
+            .deployments()
+            .values()
+            .filter_map(Deployment::production_release);
+        others
+            .flat_map(|release| runs(self.state, &release.runs))
+            .filter(|run| {
+                run.phase == RunPhase::Queued
+                    && run.spec.precedence() == Some(Precedence::Recovery)
+                    && run.spec.pool == self.run.spec.pool
+                    && run.spec.model != self.run.spec.model
+                    && run.id < self.run.id
+            })
     }
 
     fn fits_node(&self, node: &Node, replicas: &[&Run]) -> bool {

@@ -298,3 +298,28 @@ fn issuer_of_the_requesters_token_is_no_second_person() {
         }
     }
 }
+
+#[test]
+fn former_platform_admin_cannot_approve_for_their_own_guest() {
+    let mut world = team();
+    let id = "former".to_owned();
+    let token = Token {
+        id: id.clone(),
+        role: Role::PlatformAdmin,
+        ..world.state.token("eve").unwrap().clone()
+    };
+    world.accept(Command::CreateToken(commands::CreateToken {
+        hash: id.clone(),
+        token,
+    }));
+    world.accept(Command::RevokeToken(commands::RevokeToken { id }));
+
+    let bypass = DeployRequest {
+        bypass_pipeline: true,
+        ..request(1)
+    };
+    deploy_as(&mut world, "guest", "guest", bypass);
+    let approve = review(&world, "eve", "eve", true);
+    apply_as(&mut world, "eve", approve);
+    assert_eq!(phase(&world, 1), ReleasePhase::AwaitingApproval);
+}

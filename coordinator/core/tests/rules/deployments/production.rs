@@ -431,3 +431,32 @@ fn upgrade_brings_back_the_replicas_that_the_earlier_rules_left_behind_a_sweep()
     settle(&mut world);
     assert_eq!(health(&world), Health::Healthy);
 }
+
+#[test]
+fn rollout_that_misses_the_freed_room_ends_and_production_returns() {
+    let mut world = serving(1, 2, 2);
+    deploy_version(&mut world, 2, 2);
+    while release(&world, 2).rolling_update.is_none() {
+        step(&mut world, None);
+    }
+    world.quota(OWNER, 1, Some(1), None);
+    settle(&mut world);
+    assert_eq!(phase(&world, 2), ReleasePhase::Failed);
+
+    world.quota(OWNER, 2, None, None);
+    assert_eq!(settle(&mut world), 2);
+}
+
+#[test]
+fn crash_of_the_only_replica_does_not_hand_production_to_an_untried_version() {
+    let mut world = serving(1, 1, 1);
+    world.quota(OWNER, 1, Some(1), None);
+    deploy_version(&mut world, 2, 1);
+    settle(&mut world);
+
+    crash(&mut world, 1);
+    assert_eq!(due_commands(&world.state, world.now_us), []);
+    let loading = world.plan_and_place();
+    assert_eq!(due_commands(&world.state, world.now_us), []);
+    assert_eq!(Vec::from_iter(release(&world, 1).runs.clone()), loading);
+}
