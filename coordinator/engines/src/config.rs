@@ -115,10 +115,14 @@ fn from_transformers(outer: &Value) -> Architecture {
     };
 
     let cache = Cache::of(config, &family(named));
+    let mut layer_types = config["layer_types"].as_array().into_iter().flatten();
+    let has_window = config["sliding_window"].is_u64() && config["use_sliding_window"] != false;
     let cache_doubt = if cache.as_ref().is_some_and(|cache| cache.unknown.is_some()) {
         Some("that an unknown architecture may cache less")
     } else if !outer["quantization_config"]["kv_cache_scheme"].is_null() {
         Some("that the engine may quantise this model's KV cache")
+    } else if has_window || layer_types.any(|kind| kind != "full_attention") {
+        Some("that engines differ in how they cache sliding-window and hybrid layers")
     } else {
         None
     };
