@@ -1,4 +1,4 @@
-//! Requests that the coordinator forwards to a gateway, and the target of a rollback.
+//! Requests that the coordinator forwards to a gateway, and actions on deployments.
 
 use crate::harness::Platform;
 use axum::Router;
@@ -157,4 +157,50 @@ async fn rollback_aborts_a_rollout_that_is_still_being_validated() {
     let aborted = platform.json("POST", path, &secret, &json!({})).await;
     assert_ne!(aborted["releases"][0]["state"], "validating");
     assert_eq!(aborted["rollback"], Value::Null);
+}
+
+#[tokio::test]
+async fn access_decides_which_tenants_see_the_model() {
+    let (platform, secret) = start(Router::new()).await;
+    let other = platform.caller("", "bo", "vision", Role::Member).await;
+    let path = "/v1/deployments/churn/access";
+    for (access, is_listed) in [("vision", true), ("all", true), ("tenant", false)] {
+        platform
+            .json("POST", path, &secret, &json!({"access": access}))
+            .await;
+        let (_, models) = platform
+            .send("GET", "/v1/models", &other.secret, Vec::new())
+            .await;
+        assert_eq!(models.contains("churn"), is_listed, "{access}: {models}");
+    }
+
+    let (status, text) = platform
+        .send("POST", path, &other.secret, r#"{"access": "all"}"#.into())
+        .await;
+    assert_eq!(status, 404, "{text}");
+}
+
+#[tokio::test]
+async fn service_can_be_restarted_and_is_named_when_its_secret_is_removed() {
+    let (platform, secret) = start(Router::new()).await;
+    let key = "/v1/tenants/nlp/secrets/KEY";
+    platform
+        .json("PUT", key, &secret, &json!({"value": "a long value"}))
+        .await;
+    let run = json!({
+        "name": "app", "command": ["true"], "secrets": ["KEY"], "tags": {"team": "a"}, "launch": {"http": {}},
+    });
+    let request = json!({"model": "app", "tags": {"team": "a"}, "service": {"run": run}});
+    platform
+        .json("POST", "/v1/deployments", &secret, &request)
+        .await;
+
+    let path = "/v1/deployments/app/restart";
+    let restarted = platform
+        .json("POST", path, &secret, &json!({"version": 1}))
+        .await;
+    assert_eq!(restarted["health"], Value::Null, "nothing is in production");
+
+    let removed = platform.json("DELETE", key, &secret, &Value::Null).await;
+    assert_eq!(removed["needed_by"], json!(["app"]));
 }

@@ -21,8 +21,8 @@ pub struct TrafficCounters {
     pub in_flight: u64,
     /// How many of `in_flight` are open WebSockets or event streams of a service.
     pub streams: u64,
-    /// Accepted and rejected requests, while the model has a canary.
-    cohorts: BTreeMap<Cohort, (u64, u64)>,
+    /// Accepted and rejected requests and the last 4xx status, while the model has a canary.
+    cohorts: BTreeMap<Cohort, (u64, u64, Option<u16>)>,
 }
 
 impl TrafficCounters {
@@ -49,9 +49,12 @@ impl TrafficCounters {
     }
 
     pub(super) fn record_cohort(&mut self, cohort: Cohort, status: u16) {
-        let (accepted, rejected) = self.cohorts.entry(cohort).or_default();
+        let (accepted, rejected, rejected_status) = self.cohorts.entry(cohort).or_default();
         *accepted += u64::from(status < 400);
-        *rejected += u64::from((400..500).contains(&status));
+        if (400..500).contains(&status) {
+            *rejected += 1;
+            *rejected_status = Some(status);
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -77,13 +80,14 @@ impl TrafficCounters {
 pub fn cohort_report(counts: &[TrafficCounters]) -> Vec<CohortTraffic> {
     let mut report = Vec::new();
     for counters in counts {
-        for (&cohort, &(accepted, rejected)) in &counters.cohorts {
+        for (&cohort, &(accepted, rejected, rejected_status)) in &counters.cohorts {
             report.push(CohortTraffic {
                 model: counters.model.to_string(),
                 version: counters.version,
                 cohort,
                 accepted,
                 rejected,
+                rejected_status,
             });
         }
     }

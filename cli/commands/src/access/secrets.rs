@@ -120,6 +120,9 @@ fn usage(name: &str) -> String {
 async fn remove(client: &Client, printer: &Printer, name: &str, tenant: Option<String>) -> Outcome {
     let path = format!("{}/{}", path(client, tenant).await?, escape(name));
     let secret: SecretView = client.delete(&path).await?;
+    for deployment in &secret.needed_by {
+        printer.note(&format!("warning: deployment {deployment} cannot start or replace replicas until {name} is set again"));
+    }
     printer.finish(&secret, |_| {
         format!(
             "removed secret {} from tenant {}\n",

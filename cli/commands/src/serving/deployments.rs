@@ -6,6 +6,7 @@ use crate::runs::logs::{self, Logs};
 use clap::{Args, Subcommand};
 use cli_client::{Client, time_zone};
 use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::tables::plain;
 use cli_output::{Printer, amounts};
 use platform_proto::http::{
     DeploymentChange, DeploymentList, DeploymentRequest, DeploymentView, ReportWithGaps,
@@ -356,10 +357,51 @@ async fn change(
     printer.result(&deployment, |paint| {
         cli_views::deployment(&deployment, amounts::now_us(), paint)
     })?;
+    for release in &deployment.releases {
+        let is_scaled = change.replicas == Some(release.replicas)
+            && change
+                .version
+                .or(deployment.production)
+                .is_none_or(|version| version == release.version);
+        let is_live = !matches!(
+            release.state.as_str(),
+            "awaiting-approval" | "validating" | "retiring" | "retired" | "failed"
+        );
+        if is_scaled
+            && is_live
+            && !dry_run
+            && release.runs.len() < release.replicas as usize
+            && let Some(detail) = &release.detail
+        {
+            printer.note(&format!(
+                "warning: only {} of {} replicas can start for now; {}",
+                release.runs.len(),
+                release.replicas,
+                plain(detail)
+            ));
+        }
+    }
+    if action == "rollback" && may_interrupt(&deployment, dry_run) {
+        printer.note(&format!("warning: {name} has one replica, and is down during the rollback if there is no room for a second"));
+    }
     if dry_run {
         printer.note("nothing was changed");
     }
     Ok(exit::DONE)
+}
+
+/// Whether a rollback replaces production's only replica. Takes the response to the rollback.
+fn may_interrupt(deployment: &DeploymentView, is_dry_run: bool) -> bool {
+    // Once the previous version is starting, a further rollback would abort it and leave production as it is.
+    let replaces_production = deployment.rollback.is_some_and(|next| {
+        let version = if is_dry_run { next.from } else { next.to };
+        version == deployment.production
+    });
+    replaces_production
+        && deployment
+            .releases
+            .iter()
+            .any(|release| Some(release.version) == deployment.production && release.replicas == 1)
 }
 
 /// Stops serving a model or one of its versions. Asks for confirmation first, because the model may be in use.

@@ -177,7 +177,12 @@ async fn follow(
     loop {
         tokio::select! {
             settled = &mut watching => {
-                let settled = settled?;
+                let settled = settled.inspect_err(|_| {
+                    progress.close();
+                    printer.note(&format!(
+                        "the rollout continues without this command; check it with: platform deployments show {name}"
+                    ));
+                })?;
                 while let Ok(deployment) = views.try_recv() {
                     progress.update(client, &deployment, version).await?;
                 }

@@ -196,6 +196,7 @@ fn renders_cluster_cost_and_model_views() {
     insta::assert_snapshot!("tenants_show", crate::tenant(&tenant, PLAIN));
     let secrets = SecretList {
         secrets: vec![SecretView {
+            needed_by: Vec::new(),
             name: "HF_TOKEN".to_owned(),
             tenant: "nlp".to_owned(),
             set_us: NOW_US - 7_200_000_000,

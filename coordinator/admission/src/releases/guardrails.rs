@@ -106,7 +106,7 @@ pub fn resolve<'a>(
 fn validate_request(request: &DeployRequest) -> Result<(), Rejection> {
     let overrides = &request.overrides;
     check_gateway_settings(request.timeout_ms, &request.cors_origins)?;
-    check_max_body(request.max_body_bytes, request.service.is_some())?;
+    check_max_body(request.max_body_bytes, request.service.as_deref())?;
     check_unhealthy_timeout(request.unhealthy_timeout_ms)?;
     if let Some(service) = &request.service {
         service.check(&request.model)?;

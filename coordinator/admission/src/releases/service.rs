@@ -17,8 +17,9 @@ const MAX_START_TIMEOUT_MS: u64 = 24 * 60 * MINUTE_MS;
 const MAX_REQUEST_TIMEOUT_MS: u64 = 60 * MINUTE_MS;
 const MAX_UNHEALTHY_TIMEOUT_MS: u64 = 24 * 60 * MINUTE_MS;
 const MIN_BODY_BYTES: u64 = 1 << 10;
-/// Gateways hold a body in memory, so that they can retry the request.
 const MAX_SERVICE_BODY_BYTES: u64 = 1 << 30;
+/// A gateway buffers no more than this for all requests to engines together.
+const MAX_ENGINE_BODY_BYTES: u64 = 512 << 20;
 /// The model server holds no more than this for all its requests together.
 const MAX_MODEL_BODY_BYTES: u64 = 256 << 20;
 const MAX_CORS_ORIGINS: usize = 50;
@@ -172,15 +173,18 @@ pub(super) fn check_unhealthy_timeout(given_ms: Option<u64>) -> Result<(), Rejec
     .map_err(|rejection| rejection.hint("to never replace them, use --unhealthy-timeout 0"))
 }
 
-pub(super) fn check_max_body(given_bytes: Option<u64>, is_service: bool) -> Result<(), Rejection> {
+pub(super) fn check_max_body(
+    given_bytes: Option<u64>,
+    service: Option<&ServiceSpec>,
+) -> Result<(), Rejection> {
     let Some(bytes) = given_bytes else {
         return Ok(());
     };
 
-    let max_bytes = if is_service {
-        MAX_SERVICE_BODY_BYTES
-    } else {
-        MAX_MODEL_BODY_BYTES
+    let max_bytes = match service {
+        Some(service) if service.routing.llm.is_some() => MAX_ENGINE_BODY_BYTES,
+        Some(_) => MAX_SERVICE_BODY_BYTES,
+        None => MAX_MODEL_BODY_BYTES,
     };
     ensure((MIN_BODY_BYTES..=max_bytes).contains(&bytes), || {
         Rejection::invalid(format!(

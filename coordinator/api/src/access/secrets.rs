@@ -4,6 +4,7 @@ use crate::server::{ApiError, Call, IdempotencyKey, Identity};
 use axum::Json;
 use axum::extract::Path;
 use coordinator_core::commands::{self, Command};
+use coordinator_core::deployments::Release;
 use coordinator_core::secrets::{MAX_SECRET_BYTES, Secret};
 use coordinator_core::state::State as Replicated;
 use platform_proto::http::{SecretList, SecretRequest, SecretView};
@@ -15,6 +16,7 @@ fn view(tenant: &TenantName, name: &str, secret: &Secret) -> SecretView {
         tenant: tenant.to_string(),
         set_us: secret.set_us,
         set_by: secret.set_by.clone(),
+        needed_by: Vec::new(),
     }
 }
 
@@ -42,6 +44,21 @@ fn find_secret(
             ApiError::not_found(format!("tenant {tenant} has no secret {name:?}"))
                 .hint("list the tenant's secrets with: platform secrets list")
         })
+}
+
+fn dependent_deployments(state: &Replicated, tenant: &TenantName, secret: &str) -> Vec<String> {
+    let needs_secret = |release: &Release| {
+        release.phase.needs_replicas()
+            && release.replica().secrets.iter().any(|name| name == secret)
+    };
+    state
+        .deployments()
+        .values()
+        .filter(|deployment| {
+            deployment.tenant == *tenant && deployment.releases.values().any(needs_secret)
+        })
+        .map(|deployment| deployment.model.to_string())
+        .collect()
 }
 
 /// GET /v1/tenants/{tenant}/secrets. Lists a tenant's secrets, without their values.
@@ -95,9 +112,13 @@ pub async fn remove(
     key: IdempotencyKey,
 ) -> Result<Json<SecretView>, ApiError> {
     let tenant = authorize_tenant(&identity, &tenant)?;
-    let removed = app
+    let mut removed = app
         .driver
         .read(|state| find_secret(state, &tenant, &name))?;
+    removed.needed_by = app
+        .driver
+        .read(|state| dependent_deployments(state, &tenant, &name));
+
     let command = Command::RemoveSecret(commands::RemoveSecret { tenant, name });
     app.propose(&identity, key.validate()?, command).await?;
     Ok(Json(removed))

@@ -23,6 +23,8 @@ const SHARE_MARGIN: f64 = 0.01;
 const MIN_ROUTE_REJECTIONS: u64 = 3;
 /// Callers for whom a route must be broken before sessions fail a canary at once.
 const MIN_SESSION_CALLERS: usize = 3;
+/// Rejections from which mostly rejected requests are compared only among themselves.
+const MIN_NOISE_REJECTIONS: u64 = 5;
 const MAX_COHORTS: usize = 16_384;
 
 /// A class of similar requests. Callers and routes are hashes.
@@ -39,6 +41,8 @@ pub struct Cohort {
 pub struct Responses {
     pub accepted: u64,
     pub rejected: u64,
+    /// The status of one of the rejections.
+    pub rejected_status: Option<u16>,
 }
 
 impl Responses {
@@ -55,6 +59,7 @@ impl AddAssign for Responses {
     fn add_assign(&mut self, other: Self) {
         self.accepted += other.accepted;
         self.rejected += other.rejected;
+        self.rejected_status = other.rejected_status.or(self.rejected_status);
     }
 }
 
@@ -67,7 +72,13 @@ struct Group {
 
 impl AddAssign for Group {
     fn add_assign(&mut self, other: Self) {
+        // Prefer the status of requests that production does not reject.
+        let status = self
+            .canary
+            .rejected_status
+            .filter(|_| other.baseline.rejected > 0);
         self.canary += other.canary;
+        self.canary.rejected_status = status.or(self.canary.rejected_status);
         self.baseline += other.baseline;
     }
 }
@@ -96,11 +107,22 @@ impl Group {
         tail
     }
 
+    /// Whether most requests are rejected. Ignores by which version, so that leaving them out favours neither.
+    fn is_noisy(self) -> bool {
+        let rejected = self.canary.rejected + self.baseline.rejected;
+        rejected >= MIN_NOISE_REJECTIONS && rejected > self.canary.accepted + self.baseline.accepted
+    }
+
     fn failure(self, scope: &str) -> CanaryVerdict {
+        let example = self
+            .canary
+            .rejected_status
+            .map(|status| format!(" such as {status}"))
+            .unwrap_or_default();
         CanaryVerdict {
             passed: false,
             evidence: format!(
-                "{} of {} requests{scope} were rejected with a 4xx status, compared with {} of {} in production",
+                "{} of {} requests{scope} were rejected with a 4xx status{example}, compared with {} of {} in production",
                 self.canary.rejected,
                 self.canary.total(),
                 self.baseline.rejected,
@@ -124,7 +146,7 @@ pub enum StepState {
     TimedOut,
 }
 
-/// The responses during one canary step.
+/// The responses during all steps of one canary.
 #[derive(Debug, Default)]
 pub struct ClientErrors(BTreeMap<Cohort, Group>);
 
@@ -176,11 +198,39 @@ impl ClientErrors {
             }
             must_wait = true;
         }
+
+        if all.canary.accepted == 0
+            && all.baseline.accepted > 0
+            && self.has_unexplained_rejections()
+        {
+            return (step == StepState::TimedOut).then(|| all.failure(""));
+        }
         if must_wait { None } else { verdict }
     }
 
+    fn grouped_by<K: Ord>(&self, key: impl Fn(&Cohort) -> K) -> BTreeMap<K, Group> {
+        let mut groups = BTreeMap::<K, Group>::new();
+        for (cohort, group) in &self.0 {
+            *groups.entry(key(cohort)).or_default() += *group;
+        }
+        groups
+    }
+
+    /// Whether the canary rejected any requests other than those that production always rejects too.
+    fn has_unexplained_rejections(&self) -> bool {
+        self.grouped_by(|cohort| (cohort.caller, cohort.route))
+            .values()
+            .any(|group| {
+                let fails_in_production =
+                    group.baseline.rejected > 0 && group.baseline.accepted == 0;
+                group.canary.rejected > 0 && !fails_in_production
+            })
+    }
+
     /// Groups the randomly split requests, widest groups first. In a narrow group, others' 4xx cannot hide a fault.
+    /// Noisy callers and routes stay out of wider groups, where an uneven split of them would look like a fault.
     fn random_groups(&self) -> impl Iterator<Item = (&'static str, Group)> {
+        let routes = self.grouped_by(|cohort| cohort.route);
         let mut groups = BTreeMap::<_, Group>::new();
         for (cohort, group) in &self.0 {
             let Some(percent) = cohort.canary_percent else {
@@ -195,7 +245,11 @@ impl ClientErrors {
                     " of one caller to one route",
                 ),
             ] {
-                *groups.entry((caller, route, percent, scope)).or_default() += *group;
+                let is_left_out = (caller.is_none() && group.is_noisy())
+                    || (route.is_none() && routes[&cohort.route].is_noisy());
+                if !is_left_out {
+                    *groups.entry((caller, route, percent, scope)).or_default() += *group;
+                }
             }
         }
         groups
@@ -251,7 +305,15 @@ mod tests {
                 canary_percent,
             };
             for (is_canary, [accepted, rejected]) in [(true, canary), (false, baseline)] {
-                errors.record(cohort, is_canary, Responses { accepted, rejected });
+                errors.record(
+                    cohort,
+                    is_canary,
+                    Responses {
+                        accepted,
+                        rejected,
+                        rejected_status: None,
+                    },
+                );
             }
         }
         [StepState::Active, StepState::Idle, StepState::TimedOut].map(|step| {
@@ -271,13 +333,37 @@ mod tests {
             canary: Responses {
                 accepted: 1,
                 rejected: 3,
+                rejected_status: Some(422),
             },
             baseline: Responses {
                 accepted: 3,
                 rejected: 1,
+                rejected_status: Some(404),
             },
         };
         assert!((group.p_value() - 17.0 / 70.0).abs() < 1e-12);
+        assert!(group.failure("").evidence.contains("such as 422"));
+    }
+
+    #[test]
+    fn uneven_split_of_bad_requests_does_not_fail_the_canary() {
+        let good = (0, 0, Some(10), [84, 0], [871, 0]);
+        for (caller, route) in [(0, 1), (1, 0)] {
+            let bad = (caller, route, Some(10), [0, 30], [0, 160]);
+            assert_eq!(verdicts(&[good, bad]), [PASS; 3]);
+        }
+    }
+
+    #[test]
+    fn canary_that_only_rejected_is_held_across_steps_and_routes() {
+        let production = (0, 0, Some(10), [0, 0], [1, 0]);
+        for route in [0, 1] {
+            let canary = (0, route, Some(50), [0, 1], [0, 0]);
+            assert_eq!(verdicts(&[production, canary]), [None, None, FAIL]);
+        }
+
+        let bad_on_both = (0, 1, Some(50), [0, 1], [0, 1]);
+        assert_eq!(verdicts(&[production, bad_on_both]), [PASS; 3]);
     }
 
     #[test]

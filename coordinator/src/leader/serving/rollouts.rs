@@ -1,4 +1,5 @@
 //! Evaluates each canary on the requests since its traffic share last changed, and proposes the verdict to the log.
+//! Its 4xx responses are compared over all steps, because rare requests may reach only one version in each.
 
 use crate::leader::context::{Leader, every};
 use coordinator_core::commands::{self, Command};
@@ -29,20 +30,15 @@ struct CanaryStep {
     is_llm: bool,
 }
 
-/// What this leader has observed of a step.
-struct Progress {
-    started: Instant,
-    /// Totals of the canary and of production at `started`.
-    start_totals: [RequestStats; 2],
-    user_requests: u64,
-    idle_since: Instant,
-    client_errors: ClientErrors,
-}
+impl CanaryStep {
+    /// Identifies the rollout that the step belongs to.
+    fn rollout(&self) -> (ModelName, u64, u64) {
+        (self.model.clone(), self.version, self.baseline)
+    }
 
-impl Progress {
-    fn record(&mut self, step: &CanaryStep, traffic: &CohortTraffic) {
-        let is_compared = [step.version, step.baseline].contains(&traffic.version);
-        if traffic.model != step.model.as_str() || !is_compared {
+    fn record(&self, client_errors: &mut ClientErrors, traffic: &CohortTraffic) {
+        let is_compared = [self.version, self.baseline].contains(&traffic.version);
+        if traffic.model != self.model.as_str() || !is_compared {
             return;
         }
 
@@ -54,9 +50,45 @@ impl Progress {
         let responses = Responses {
             accepted: traffic.accepted,
             rejected: traffic.rejected,
+            rejected_status: traffic.rejected_status,
         };
-        self.client_errors
-            .record(cohort, traffic.version == step.version, responses);
+        client_errors.record(cohort, traffic.version == self.version, responses);
+    }
+}
+
+/// Which verdicts a canary can get at present.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Condition {
+    Ready,
+    /// Without a ready replica, it can fail but not pass.
+    Unready,
+    /// Paused, or stopped by a budget. The step starts again afterwards.
+    Held,
+}
+
+/// What this leader has observed of a step.
+struct Progress {
+    started: Instant,
+    /// Totals of the canary and of production when the step began.
+    start_totals: [RequestStats; 2],
+    user_requests: u64,
+    idle_since: Instant,
+}
+
+impl Progress {
+    /// Restarts the timeouts of an unready canary, whose lack of traffic says nothing, and keeps it from passing.
+    fn gate(
+        &mut self,
+        condition: Condition,
+        verdict: Option<CanaryVerdict>,
+    ) -> Option<CanaryVerdict> {
+        if condition == Condition::Ready {
+            return verdict;
+        }
+
+        self.started = Instant::now();
+        self.idle_since = self.started;
+        verdict.filter(|verdict| !verdict.passed)
     }
 
     fn state(&self) -> StepState {
@@ -72,26 +104,38 @@ impl Progress {
 
 pub async fn run(leader: &Leader) {
     let mut observed: BTreeMap<CanaryStep, Progress> = BTreeMap::new();
+    let mut rollouts = BTreeMap::<_, ClientErrors>::new();
     let mut ticks = every(POLL_INTERVAL);
     loop {
         ticks.tick().await;
         let steps = leader.read(canary_steps);
-        observed.retain(|step, _| steps.contains(step));
+        observed.retain(|step, _| {
+            steps
+                .get(step)
+                .is_some_and(|condition| *condition != Condition::Held)
+        });
+        rollouts.retain(|rollout, _| steps.keys().any(|step| step.rollout() == *rollout));
+
         let cohorts = leader.traffic.take_cohorts();
-        for step in steps {
+        for (step, condition) in steps {
+            let client_errors = rollouts.entry(step.rollout()).or_default();
+            for traffic in &cohorts {
+                step.record(client_errors, traffic);
+            }
+            if condition == Condition::Held {
+                continue;
+            }
+
             let progress = observed.entry(step.clone()).or_insert_with(|| Progress {
                 started: Instant::now(),
                 start_totals: totals(leader, &step),
                 user_requests: 0,
                 idle_since: Instant::now(),
-                client_errors: ClientErrors::default(),
             });
-            for traffic in &cohorts {
-                progress.record(&step, traffic);
-            }
 
             let verdict = evaluate_step(leader, &step, progress);
-            let Some(verdict) = progress.client_errors.review(verdict, progress.state()) else {
+            let verdict = client_errors.review(verdict, progress.state());
+            let Some(verdict) = progress.gate(condition, verdict) else {
                 continue;
             };
             let command = Command::JudgeCanary(commands::JudgeCanary {
@@ -142,16 +186,23 @@ fn evaluate_step(
         .or_else(|| evaluate_timeout(&canary, &baseline, elapsed_s, false))
 }
 
-fn canary_steps(state: &State) -> Vec<CanaryStep> {
-    let mut steps = Vec::new();
+fn canary_steps(state: &State) -> BTreeMap<CanaryStep, Condition> {
+    let mut steps = BTreeMap::new();
     for deployment in state.deployments().values() {
         for (version, release) in &deployment.releases {
             if let Some(baseline) = deployment.production
                 && release.phase == ReleasePhase::Promoting
                 && release.canary_percent != FINAL_STEP_PERCENT
-                && !release.is_paused
             {
-                steps.push(CanaryStep {
+                let is_stopped = state.stopping_budget(&deployment.tenant, release).is_some();
+                let condition = if release.is_paused || is_stopped {
+                    Condition::Held
+                } else if state.ready_replicas(release) == 0 {
+                    Condition::Unready
+                } else {
+                    Condition::Ready
+                };
+                let step = CanaryStep {
                     model: deployment.model.clone(),
                     version: *version,
                     baseline,
@@ -159,9 +210,36 @@ fn canary_steps(state: &State) -> Vec<CanaryStep> {
                     since_us: release.since_us(),
                     is_service: release.spec.service().is_some(),
                     is_llm: release.spec.llm().is_some(),
-                });
+                };
+                steps.insert(step, condition);
             }
         }
     }
     steps
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unready_canary_can_fail_but_not_pass() {
+        let mut progress = Progress {
+            started: Instant::now(),
+            start_totals: Default::default(),
+            user_requests: 0,
+            idle_since: Instant::now(),
+        };
+        for (condition, passed, is_judged) in [
+            (Condition::Ready, true, true),
+            (Condition::Unready, true, false),
+            (Condition::Unready, false, true),
+        ] {
+            let verdict = CanaryVerdict {
+                passed,
+                evidence: String::new(),
+            };
+            assert_eq!(progress.gate(condition, Some(verdict)).is_some(), is_judged);
+        }
+    }
 }

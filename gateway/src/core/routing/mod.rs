@@ -176,7 +176,7 @@ pub enum RouteError {
     NoModel(Vec<String>),
     /// The version is not served. Contains the served versions.
     NoVersion(Vec<u64>),
-    /// The requested or production versions have no ready replica. Contains the served versions.
+    /// The requested or production versions have no ready replica. Contains the versions that have one.
     NotReady(Vec<u64>),
     /// Every replica has failed this request.
     AllTried,
@@ -663,9 +663,19 @@ impl<R: Clone> Model<R> {
             Some(_) => None,
             None => self.pick_by_weight(tried),
         };
-        picked.ok_or_else(|| match tried.replicas.is_empty() {
-            true => RouteError::NotReady(served(&self.versions)),
-            false => RouteError::AllTried,
+        picked.ok_or_else(|| {
+            if !tried.replicas.is_empty() {
+                return RouteError::AllTried;
+            }
+            let ready = self.versions.iter().filter(|version| {
+                version.is_visible(caller) && version.has_untried(&tried.replicas)
+            });
+            RouteError::NotReady(
+                ready
+                    .map(|version| version.route.version)
+                    .take(MAX_LISTED)
+                    .collect(),
+            )
         })
     }
 }

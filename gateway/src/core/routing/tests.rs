@@ -144,8 +144,8 @@ fn route_errors_list_available_models_and_versions() {
     for (path, expected) in [
         ("/prices", RouteError::NoModel(vec!["churn".to_owned()])),
         ("/churn/v9", RouteError::NoVersion(vec![1, 2])),
-        ("/churn", RouteError::NotReady(vec![1, 2])),
-        ("/churn/v2", RouteError::NotReady(vec![1, 2])),
+        ("/churn", RouteError::NotReady(vec![1])),
+        ("/churn/v2", RouteError::NotReady(vec![1])),
     ] {
         assert_eq!(
             route(&mut routing, path, 0).unwrap_err(),

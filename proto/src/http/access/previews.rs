@@ -54,7 +54,8 @@ pub struct ChangeEffect {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AffectedRuns {
     /// `preempted`, `blocked` (by a quota or budget), `delayed` (others start instead), `borrowing` (continues above
-    /// the quota), `started`, `spared` (no longer preempted), `unblocked` (but still queued) or `guaranteed`.
+    /// the quota), `started`, `spared` (no longer preempted), `unblocked` (but still queued), `guaranteed` or
+    /// `stopped` (replicas, by a budget that stops production).
     pub outcome: String,
     /// Number of runs.
     pub count: u64,

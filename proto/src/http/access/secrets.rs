@@ -22,6 +22,9 @@ pub struct SecretView {
     pub set_us: u64,
     /// Actor that set the value, for example `user:ana@nlp`.
     pub set_by: String,
+    /// Deployments whose replicas need the secret to start. Only in the response to a removal.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub needed_by: Vec<String>,
 }
 
 /// The secrets of a tenant.

@@ -50,6 +50,9 @@ pub struct CohortTraffic {
     pub accepted: u64,
     /// Responses from replicas with a 4xx status.
     pub rejected: u64,
+    /// Status of the last rejected response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejected_status: Option<u16>,
 }
 
 /// The load of one engine, from its own metrics.
