@@ -220,8 +220,12 @@ impl Replica {
 
     /// Records why the replica is not ready. Returns whether the reason has changed.
     async fn diagnose(&mut self, error: &io::Error) -> bool {
+        let has_work = self.failure.as_ref().is_some_and(Failure::has_work);
         let reason = match (&self.bridge, error.kind()) {
             (Some(bridge), io::ErrorKind::NotFound) => bridge.describe_missing_listener().await,
+            (Some(_), _) if has_work => {
+                format!("{error} (it may be busy, so it gets its request timeout)")
+            }
             _ => error.to_string(),
         };
         if reason == self.unready_reason {
