@@ -8,7 +8,7 @@ use coordinator_core::budgets::{Budget, BudgetScope};
 use coordinator_core::commands::{self, Command, Entry, QuotaChange};
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::{Event, State};
-use platform_spec::TenantName;
+use platform_spec::{RunId, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Quotas, budgets and replica counts as set by users.
@@ -80,6 +80,7 @@ impl Guardrails {
 
     fn check_events(&self, state: &State, events: &[Event]) -> Option<(&'static str, String)> {
         let mut placed_tenants = BTreeSet::new();
+        let mut placed_later = BTreeSet::new();
         events.iter().rev().find_map(|event| match event {
             Event::RunQueued {
                 run, again: false, ..
@@ -87,9 +88,10 @@ impl Guardrails {
             Event::RunPlaced { run } => {
                 let run = state.runs().get(run).filter(|run| run.held_milli() > 0)?;
                 let is_last = placed_tenants.insert(&run.tenant);
-                if let Some(message) = self.check_budget_and_cap(state, run) {
+                if let Some(message) = self.check_budget_and_cap(state, run, &placed_later) {
                     return Some(("I13", message));
                 }
+                placed_later.insert(run.id);
                 Some(("I9", self.check_quota(state, run, is_last)?))
             }
             _ => None,
@@ -112,11 +114,17 @@ impl Guardrails {
         })
     }
 
-    fn check_budget_and_cap(&self, state: &State, run: &Run) -> Option<String> {
+    /// One command can place a replacement and then growth, which must not count against the replacement.
+    fn check_budget_and_cap(
+        &self,
+        state: &State,
+        run: &Run,
+        placed_later: &BTreeSet<RunId>,
+    ) -> Option<String> {
         let id = run.id;
-        let is_replacement = self
-            .releases
-            .is_replacement(state, run, |other| other.phase == RunPhase::Active);
+        let is_replacement = self.releases.is_replacement(state, run, |other| {
+            other.phase == RunPhase::Active && !placed_later.contains(&other.id)
+        });
         if let Some(budget) = self.exhausted_budgets.get(&run.tenant)
             && (budget.stop_production || !is_replacement)
         {
