@@ -131,7 +131,8 @@ impl World {
                 );
             }
         }
-        if let Some(following) = confirmed.filter(|_| !self.has_healed) {
+        // A disk error during that proposal may have crashed the leader, which then accepts no upload.
+        if let Some(following) = confirmed.filter(|_| !self.has_healed && self.responds(m)) {
             self.upload_content(m, term, &following);
         }
     }
