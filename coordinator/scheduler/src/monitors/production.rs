@@ -3,7 +3,7 @@
 use super::rolling_update;
 use crate::explain::outage_cause;
 use coordinator_core::commands::{self, Command};
-use coordinator_core::deployments::Deployment;
+use coordinator_core::deployments::{Deployment, ReleasePhase};
 use coordinator_core::state::State;
 use platform_spec::PRODUCTION_LEVEL;
 use platform_spec::services::Health;
@@ -11,6 +11,9 @@ use platform_spec::services::Health;
 /// How long an outage lasts before subscribers are notified. A replica that is back sooner needs nobody's attention.
 pub const DOWN_NOTICE_US: u64 = 10_000_000;
 pub const DEGRADED_NOTICE_US: u64 = 60_000_000;
+
+/// Longest time without a log entry while a staged version waits for production.
+const PROMOTION_POLL_US: u64 = 5_000_000;
 
 /// Returns the commands that the leader should propose now. Depends only on the state, so a failover loses nothing.
 pub fn due_commands(state: &State, now_us: u64) -> Vec<Command> {
@@ -28,7 +31,9 @@ pub fn due_commands(state: &State, now_us: u64) -> Vec<Command> {
         if state.rules() >= PRODUCTION_LEVEL {
             let step = rolling_update::next_step(state, deployment, now_us);
             due.extend(step.or_else(|| rolling_update::end_if_stuck(state, deployment, now_us)));
-            due.extend(awaits_reconciliation(state, deployment).then_some(Command::Tick));
+            let needs_entry = awaits_reconciliation(state, deployment)
+                || awaits_promotion(state, deployment, now_us);
+            due.extend(needs_entry.then_some(Command::Tick));
             due.extend(outage_notice(state, deployment, now_us));
         }
     }
@@ -47,6 +52,18 @@ fn awaits_reconciliation(state: &State, deployment: &Deployment) -> bool {
     })
 }
 
+/// A staged version waits a limited time for production to return. On a quiet cluster, no entry would end that wait.
+fn awaits_promotion(state: &State, deployment: &Deployment, now_us: u64) -> bool {
+    deployment.outage.is_some()
+        && state.time_us().saturating_add(PROMOTION_POLL_US) <= now_us
+        && deployment.releases.values().any(|release| {
+            release.phase == ReleasePhase::Staged
+                && deployment.is_successor(release)
+                && !release.is_paused
+                && state.ready_replicas(release) > 0
+        })
+}
+
 fn outage_notice(state: &State, deployment: &Deployment, now_us: u64) -> Option<Command> {
     let outage = deployment.outage?;
     let health = state.availability(deployment)?.health();
@@ -62,7 +79,8 @@ fn outage_notice(state: &State, deployment: &Deployment, now_us: u64) -> Option<
     // The gaps of a rolling update are expected, and one that is stuck ends by itself.
     let old = deployment.production_release()?;
     let kept = deployment.desired_replicas(old);
-    if health == Health::Degraded && kept < old.replicas && state.ready_replicas(old) >= kept {
+    let has_made_room = Some(kept) < old.established_replicas;
+    if health == Health::Degraded && has_made_room && state.ready_replicas(old) >= kept {
         return None;
     }
 

@@ -7,7 +7,7 @@ use crate::explain::replica_status;
 use crate::fit::fits_without;
 use coordinator_admission::runs::min_memory_mib;
 use coordinator_core::commands::{self, Command};
-use coordinator_core::deployments::{Deployment, FINAL_STEP_PERCENT, Release};
+use coordinator_core::deployments::{Deployment, FINAL_STEP_PERCENT, Release, ReleasePhase};
 use coordinator_core::nodes::Node;
 use coordinator_core::quotas::CommittedQuota;
 use coordinator_core::runs::{Rank, Run, RunPhase};
@@ -50,14 +50,17 @@ pub(super) fn end_if_stuck(state: &State, deployment: &Deployment, now_us: u64) 
         .values()
         .filter(|new| deployment.is_successor(new));
     successors.find_map(|new| {
-        let blocked = blocked_run(state, new, since_us)?;
+        // A staged version waits for production to return, because its canary needs a baseline.
+        let blocked = blocked_run(state, new, since_us).or_else(|| {
+            blocked_run(state, old, since_us).filter(|_| new.phase == ReleasePhase::Staged)
+        })?;
         let placed: Vec<&Run> = runs(state, &new.runs)
             .filter(|run| run.phase == RunPhase::Active)
             .collect();
 
         let freed_us = new.rolling_update.and_then(|update| update.freed_us);
         let missed_room = freed_us.is_some_and(|at_us| at_us <= since_us)
-            && placed.len() < deployment.owed_replicas(new) as usize;
+            && placed.len() < deployment.owed_replicas(new).max(1) as usize;
         let holds_room = !placed.is_empty()
             && !old.is_crash_looping()
             && blocked_run(state, old, since_us)

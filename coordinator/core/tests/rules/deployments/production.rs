@@ -460,3 +460,23 @@ fn crash_of_the_only_replica_does_not_hand_production_to_an_untried_version() {
     assert_eq!(due_commands(&world.state, world.now_us), []);
     assert_eq!(Vec::from_iter(release(&world, 1).runs.clone()), loading);
 }
+
+#[test]
+fn staged_version_gives_back_the_room_that_production_needs() {
+    let mut world = serving(1, 2, 1);
+    deploy_version(&mut world, 2, 1);
+    step(&mut world, None);
+    let loading = world.plan_and_place()[0];
+    world.quota(OWNER, 1, Some(1), None);
+    crash(&mut world, 1);
+
+    let (node, mut report) = world.build_report(loading, 0, RankPhase::Running);
+    report.endpoint = Some(format!("unix:/{loading}"));
+    world.send(node, report);
+    assert_eq!(phase(&world, 2), ReleasePhase::Staged);
+    assert!(due_commands(&world.state, world.now_us + 60_000_000).contains(&Command::Tick));
+
+    settle(&mut world);
+    assert_eq!(weights(&world), [(1, 100)]);
+    assert_eq!(health(&world), Health::Healthy);
+}
