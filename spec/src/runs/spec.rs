@@ -203,6 +203,9 @@ pub struct Serving {
     pub precedence: Option<Precedence>,
 }
 
+/// Above every priority that admission accepts.
+const MIN_PRODUCTION_PRIORITY: i32 = 1 << 30;
+
 /// Why production needs a run, from least to most urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -233,7 +236,7 @@ impl WorkloadSpec {
     /// Returns the priority within the tenant. Production is above every priority that users can request.
     pub fn effective_priority(&self) -> i32 {
         self.precedence().map_or(self.priority, |precedence| {
-            crate::PRIORITY_BOUND + 1 + precedence as i32
+            MIN_PRODUCTION_PRIORITY + precedence as i32
         })
     }
 

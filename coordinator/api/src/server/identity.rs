@@ -163,3 +163,12 @@ pub(crate) fn parse_run_token_id(name: &str) -> Option<(RunId, Epoch)> {
     let (run, epoch) = name.split_once('/')?;
     Some((run.parse().ok()?, Epoch(epoch.parse().ok()?)))
 }
+
+/// Whether `name` is a restricted deployment that the caller may neither see nor call.
+pub(crate) fn is_hidden(state: &Replicated, identity: &Identity, name: &str) -> bool {
+    let is_visible = state
+        .deployments()
+        .get(name)
+        .is_some_and(|deployment| identity.may_see(&deployment.tenant));
+    !is_visible && state.is_hidden_from(name, &identity.tenant)
+}

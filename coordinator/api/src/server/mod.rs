@@ -24,6 +24,7 @@ pub use app::{App, AppState, ExtraRoutes};
 pub use auth::Call;
 pub use error::ApiError;
 pub use idempotency::IdempotencyKey;
+pub(crate) use identity::is_hidden;
 pub use identity::{Identity, Ownership};
 pub use login_tickets::LoginLimiter;
 pub use rejections::RecentRejections;

@@ -1,19 +1,8 @@
-//! What the API hides of restricted deployments, and who may change their access.
+//! Who may change a deployment's access, and how a request changes it.
 
-use crate::server::Identity;
 use coordinator_admission::releases::DeployRequest;
 use coordinator_core::deployments::Deployment;
-use coordinator_core::state::State;
 use platform_spec::DeploymentAccess;
-
-/// Whether `name` is a restricted deployment that the caller may neither see nor call.
-pub(crate) fn is_hidden(state: &State, identity: &Identity, name: &str) -> bool {
-    let is_visible = state
-        .deployments()
-        .get(name)
-        .is_some_and(|deployment| identity.may_see(&deployment.tenant));
-    !is_visible && state.is_hidden_from(name, &identity.tenant)
-}
 
 /// Returns the versions that a user must own to change a deployment's access.
 pub(super) fn governing_versions(deployment: &Deployment) -> Vec<u64> {

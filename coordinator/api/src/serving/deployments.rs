@@ -8,6 +8,7 @@ use super::progress::ADVICE_DELAY;
 use super::services::{self, ResolvedRelease};
 use super::{access, rollback};
 use crate::datasets::resolution;
+use crate::server::is_hidden;
 use crate::server::streaming::JsonLines;
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity, Ownership};
 use crate::tracking::blobs::{address, encode_file_list};
@@ -351,7 +352,7 @@ async fn model_release(
 ) -> Result<(ResolvedRelease, ReplicaFiles), ApiError> {
     if app
         .driver
-        .read(|state| access::is_hidden(state, identity, &request.model))
+        .read(|state| is_hidden(state, identity, &request.model))
     {
         return Err(unregistered(&request.model));
     }
@@ -443,7 +444,7 @@ pub fn owning_tenant(
         }
         if app
             .driver
-            .read(|state| access::is_hidden(state, identity, &registered.name))
+            .read(|state| is_hidden(state, identity, &registered.name))
         {
             return Err(unregistered(&registered.name));
         }

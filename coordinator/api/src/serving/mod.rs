@@ -1,6 +1,6 @@
 //! Deployments of models, and the operations that gateways call.
 
-pub(crate) mod access;
+mod access;
 pub mod convert;
 pub mod deployments;
 pub mod gateways;

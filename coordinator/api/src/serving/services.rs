@@ -1,8 +1,8 @@
 //! Turns a request to deploy or promote a service into the request that the log stores.
 
-use super::access::is_hidden;
 use super::convert::{goal_from_http, overrides_from_http};
 use crate::datasets::resolution;
+use crate::server::is_hidden;
 use crate::server::{ApiError, App, Identity};
 use coordinator_admission::releases::{DeployRequest, ServiceSpec};
 use coordinator_admission::{Rejection, RejectionKind};

@@ -5,9 +5,9 @@ use super::permissions::{
     check_access, deletion_error, is_workload_writer, may_see_run, platform_run, submitted_run,
     viewer,
 };
+use crate::server::is_hidden;
 use crate::server::params::array_id;
 use crate::server::{ApiError, App, Call, Identity};
-use crate::serving::access::is_hidden;
 use axum::Json;
 use axum::body::Bytes;
 use axum::extract::{Path, Query};
