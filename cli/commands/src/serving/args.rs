@@ -75,7 +75,7 @@ pub struct Deploy {
     /// Show the planned release without deploying it
     #[arg(long)]
     pub dry_run: bool,
-    /// How long a request may wait for data from a replica: 5m [default: 1m, or 10m for an LLM]
+    /// How long a request may wait for data from a replica; an LLM gets 10m unless you set it [default: 1m]
     #[arg(long = "timeout", value_name = "TIME", value_parser = parse::duration_ms, help_heading = GATEWAY)]
     pub timeout_ms: Option<u64>,
     /// Origin whose pages may call the deployment, such as https://app.example.com, or *; repeatable

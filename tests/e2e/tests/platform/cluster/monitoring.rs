@@ -151,7 +151,7 @@ fn use_cluster(cluster: &Cluster, gateway: SocketAddr) {
     eventually("the model is registered", || {
         (cli("models show flowers").code == 0).then_some(())
     });
-    cli("deploy flowers").expect(0);
+    cli("deploy flowers --production").expect(0);
     let http = HttpClient {
         address: gateway,
         token: Some(cluster.token().to_owned()),
