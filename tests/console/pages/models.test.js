@@ -127,7 +127,7 @@ test("a first canary is rolled back, and the release is scaled", async () => {
   await page.waitForSelector("text=The rollout of v2 is aborted, and v1 gets all traffic.");
   await page.click("dialog button:text-is('Roll back')");
   await page.waitForSelector("text=100 % of traffic");
-  assert.equal(await page.locator("main header button").count(), 0);
+  assert.deepEqual(await page.locator("main header button").allTextContents(), ["Restart"]);
 
   await page.click("button:text-is('Scale')");
   await page.getByLabel("Replicas").fill("3");
