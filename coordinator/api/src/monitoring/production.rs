@@ -1,6 +1,6 @@
 //! Gauges of production replicas, and hiding the names of restricted deployments from a scrape.
 
-use crate::server::Identity;
+use crate::server::{Identity, is_hidden};
 use coordinator_core::deployments::Availability;
 use coordinator_core::state::State;
 use metrics::gauge;
@@ -14,9 +14,8 @@ pub(super) fn hidden_names(state: &State, identity: &Identity) -> BTreeSet<Strin
     state
         .deployments()
         .values()
-        .filter(|deployment| !identity.may_see(&deployment.tenant))
         .map(|deployment| deployment.model.to_string())
-        .filter(|name| state.is_hidden_from(name, &identity.tenant))
+        .filter(|name| is_hidden(state, identity, name))
         .collect()
 }
 

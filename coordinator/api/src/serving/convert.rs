@@ -74,12 +74,7 @@ pub fn deployment_view(
     let url =
         |suffix: String| gateway.map(|gateway| format!("{gateway}/{}{suffix}", deployment.model));
     let releases = deployment.releases.iter().rev().map(|(version, release)| {
-        let ready = release
-            .runs
-            .iter()
-            .filter(|run| state.is_replica_ready(**run))
-            .count();
-        let ready = u32::try_from(ready).unwrap_or(u32::MAX);
+        let ready = state.ready_replicas(release);
         let mut view = release_view(state, &deployment.model, *version, release);
         if let Some(service) = &mut view.service
             && !identity.role.includes(Role::Member)
