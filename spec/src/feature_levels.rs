@@ -96,5 +96,8 @@ pub const RUN_DIGESTS_LEVEL: u32 = 21;
 /// Feature level that adds the precedence of production, rolling updates, replica restarts and access lists.
 pub const PRODUCTION_LEVEL: u32 = 22;
 
+/// Feature level that adds limits on users, CPUs and memory, holds, advance reservations, owned tags and auditors.
+pub const QUOTAS_LEVEL: u32 = 23;
+
 /// This build's feature level. Coordinators and agents exchange it to avoid using unsupported features.
-pub const FEATURE_LEVEL: u32 = 22;
+pub const FEATURE_LEVEL: u32 = 23;

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 /// The parts of the cluster state that admission rules read.
 #[derive(Debug, Clone, Copy)]
 pub struct AdmissionContext<'a> {
+    /// The cluster's feature level. A new rule applies only from the level that adds it.
+    pub rules: u32,
     pub policy: &'a Policy,
     pub pools: &'a BTreeMap<PoolName, Pool>,
     /// For each pool that has nodes, the number of nodes with each hardware configuration.

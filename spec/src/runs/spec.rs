@@ -6,7 +6,7 @@
 use crate::dual::dual_struct;
 use crate::{
     Dependency, DisconnectSpec, InvalidValue, LaunchOptions, OnDisconnect, PoolName, RankDemand,
-    TenantName, Warning, images, loader,
+    TenantName, UserName, Warning, images, loader,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -161,6 +161,9 @@ dual_struct! {
         /// replaying them still rejects a run that was submitted to an empty cluster.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub precedes_nodes: bool = false,
+        /// Whose limits and budgets the run counts towards. Set by the server.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub spender: Option<Spender> = None,
     }
     shared {
         /// Options for launching the run on its nodes.
@@ -189,6 +192,16 @@ pub fn check_loader(environment: &BTreeMap<String, String>) -> Result<(), Invali
         Ok(_) => Ok(()),
         Err(reason) => Err(InvalidValue::new(reason)),
     }
+}
+
+/// The person and the tokens behind a run.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Spender {
+    /// The submitter, or the person who made the submitter's token.
+    pub person: UserName,
+    /// Ids of the submitting token and of those that it descends from, if they have a budget or a GPU limit.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub limited_tokens: Vec<String>,
 }
 
 /// The model version and role of a run that belongs to a deployment.
@@ -279,6 +292,7 @@ impl WorkloadSpec {
             never_preempts: self.never_preempts,
             tenant: self.tenant.clone(),
             preemptible: self.preemptible,
+            spender: self.spender.clone(),
             ..Self::plain()
         }
     }
@@ -289,7 +303,9 @@ impl WorkloadSpec {
 
     /// Returns the feature level that all coordinators must support before this spec can be submitted.
     pub fn feature_level(&self) -> u32 {
-        let level = if self.precedes_nodes {
+        let level = if self.spender.is_some() {
+            crate::QUOTAS_LEVEL
+        } else if self.precedes_nodes {
             crate::FIRST_NODE_LEVEL
         } else if self.secrets.is_empty() {
             1

@@ -304,6 +304,11 @@ impl EndKind {
 }
 
 impl Run {
+    /// Returns the person whose limits and budgets the run counts towards.
+    pub fn person(&self) -> &UserName {
+        self.spec.spender.as_ref().map_or(&self.user, |spender| &spender.person)
+    }
+
     pub fn submitter_tenant(&self) -> &TenantName {
         self.home.as_ref().unwrap_or(&self.tenant)
     }

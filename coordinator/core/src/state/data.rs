@@ -377,6 +377,7 @@ impl State {
             .hint("see the tenants with: platform tenants list"));
         };
         Ok(AdmissionContext {
+            rules: self.rules,
             policy: &self.policy,
             pools: &self.pools,
             shapes: self.node_types(),
