@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+const ROUTES_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a stopping gateway tries to deliver token counts. Long enough for a leader election.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
@@ -20,6 +21,10 @@ pub async fn report(shared: Arc<Shared>, shutdown: CancellationToken) {
     let mut ticker = tokio::time::interval(REPORT_INTERVAL);
     ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while shutdown.run_until_cancelled(ticker.tick()).await.is_some() {
+        if shared.routing().oldest_active_table().is_none() {
+            // Deployments have no URL until the first report, which needs the routes.
+            ticker.reset_after(ROUTES_POLL_INTERVAL);
+        }
         reporter.send(&shared, false).await;
     }
     let flush = async {
