@@ -1,13 +1,14 @@
 //! Simulates a change of a quota or budget, with the command that saving would propose, on a copy of the state.
 
 use super::convert::quota::{change_from_http, quota_view};
+use super::quotas::delegation::{authorize_quota, redact_preview};
 use crate::costs::{budgets, convert::budget_from_http, revisions::revision};
 use crate::runs::history::read_period;
 use crate::server::{ApiError, App, Call};
 use axum::Json;
 use axum::extract::Path;
 use coordinator_admission::Rejection;
-use coordinator_core::commands::{Command, QuotaChange, RemoveBudget, SetBudget};
+use coordinator_core::commands::{Command, RemoveBudget, SetBudget};
 use coordinator_core::state::State;
 use coordinator_driver::now_us;
 use coordinator_scheduler::forecast::Effects;
@@ -33,8 +34,10 @@ pub async fn quota(
     Call { app, identity }: Call,
     Json(request): Json<QuotaRequest>,
 ) -> Result<Json<QuotaPreview>, ApiError> {
-    identity.require(Role::PlatformAdmin)?;
+    identity.require(Role::TenantAdmin)?;
     let change = change_from_http(&request)?;
+    app.driver.read(|state| authorize_quota(state, &identity, &change))?;
+
     let command = Command::SetQuota(change.clone());
     let copy = app.driver.read(State::live_copy);
     let current = quota_view(&copy, &change.tenant, change.dimension());
@@ -46,13 +49,15 @@ pub async fn quota(
         replay_error: None,
     };
     if preview.effect.rejection.is_none() {
+        let changes = ProposedChanges { quotas: vec![change], ..ProposedChanges::default() };
+        let with_change = move |baseline: &State| propose(baseline.clone(), &changes);
         // A quota can be changed while the database is down, so the preview must work too.
-        match Box::pin(replay_recent(&app, &change)).await {
+        match Box::pin(replay_recent(&app, with_change)).await {
             Ok(replay) => preview.replay = Some(replay),
             Err(error) => preview.replay_error = Some(error.body.message),
         }
     }
-    Ok(Json(preview))
+    Ok(Json(redact_preview(&identity, preview)))
 }
 
 /// POST /v1/budgets/{budget}/preview. Simulates setting or removing a budget.
@@ -92,7 +97,7 @@ pub async fn budget(
 }
 
 /// Returns the effect and, unless the command is rejected, the state directly after it.
-fn simulate(copy: State, command: Command) -> (ChangeEffect, Option<State>) {
+pub(super) fn simulate(copy: State, command: Command) -> (ChangeEffect, Option<State>) {
     let mut effect = ChangeEffect {
         revision: revision(&copy, &command),
         ..ChangeEffect::default()
@@ -132,7 +137,8 @@ fn group_by_outcome(effects: &Effects) -> Vec<AffectedRuns> {
     groups.into_values().collect()
 }
 
-async fn replay_recent(app: &App, change: &QuotaChange) -> Result<WaitReplay, ApiError> {
+/// Replays recent runs on today's settings, and on the state that `change` makes of them.
+pub(super) async fn replay_recent(app: &App, change: impl Fn(&State) -> Result<State, Rejection> + Clone + Send + 'static) -> Result<WaitReplay, ApiError> {
     let until_us = now_us();
     for days in REPLAY_DAYS {
         let since_us = until_us.saturating_sub(days * DAY_US);
@@ -163,13 +169,9 @@ async fn replay_recent(app: &App, change: &QuotaChange) -> Result<WaitReplay, Ap
 fn compare_waits(
     history: &History,
     baseline: State,
-    change: QuotaChange,
+    change: impl Fn(&State) -> Result<State, Rejection>,
 ) -> Result<Option<Vec<TenantWaits>>, Rejection> {
-    let changes = ProposedChanges {
-        quotas: vec![change],
-        ..ProposedChanges::default()
-    };
-    let changed = propose(baseline.clone(), &changes)?;
+    let changed = change(&baseline)?;
     let capacity_milli = baseline
         .pools()
         .keys()
@@ -201,7 +203,7 @@ fn waits(stats: &PeriodStats) -> ReplayedWaits {
     }
 }
 
-async fn run_blocking<T: Send + 'static>(
+pub(super) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ApiError> {
     let task = tokio::task::spawn_blocking(work);
