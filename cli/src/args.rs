@@ -18,6 +18,8 @@ use cli_commands::cluster::nodes::Nodes;
 use cli_commands::cluster::policy::Policy;
 use cli_commands::cluster::pools::Pools;
 use cli_commands::cluster::quotas::Quotas;
+use cli_commands::cluster::reservations::Reservations;
+use cli_commands::cluster::settings::Settings;
 use cli_commands::cluster::tenants::Tenants;
 use cli_commands::cluster::volumes::Volumes;
 use cli_commands::costs::budgets::Budgets;
@@ -82,7 +84,7 @@ pub struct Cli {
 }
 
 pub fn definition() -> clap::Command {
-    overview::with_groups(Cli::command())
+    overview::with_groups(crate::tenant_choice::with_flag(Cli::command()))
 }
 
 /// Top-level subcommands. Each visible one also needs a group in `overview/mod.rs`.
@@ -148,7 +150,7 @@ pub enum Command {
     Cost(Cost),
     /// Report platform adoption and off-platform GPU use
     Adoption(Adoption),
-    /// Manage the engineers that the adoption report counts
+    /// Manage people and the tenants that they belong to
     #[command(subcommand)]
     People(People),
     /// Upload tracking data that was recorded offline
@@ -184,9 +186,15 @@ pub enum Command {
     /// Manage node pools
     #[command(subcommand)]
     Pools(Pools),
+    /// Reserve nodes or GPUs for maintenance or a deadline
+    #[command(subcommand)]
+    Reservations(Reservations),
     /// Manage shared file systems that runs attach
     #[command(subcommand)]
     Volumes(Volumes),
+    /// Export and apply settings as a file
+    #[command(subcommand)]
+    Settings(Settings),
     /// Show, free and move stored data
     #[command(subcommand)]
     Storage(Storage),

@@ -4,10 +4,13 @@ use crate::args::{Command, definition};
 use crate::local::{import, sync};
 use crate::runtime::run;
 use crate::server::{self, ServerCommand as _};
+use crate::tenant_choice::TenantChoice;
 use crate::{completion, help};
 use cli_client::Global;
 use cli_commands::access::{audit, invitation, login, open, secrets, sso, tokens};
-use cli_commands::cluster::{nodes, policy, pools, quotas, tenants, volumes};
+use cli_commands::cluster::{
+    nodes, policy, pools, quotas, reservations, settings, tenants, volumes,
+};
 use cli_commands::costs::{budgets, cost};
 use cli_commands::pipelines::{self, schedule};
 use cli_commands::projects::{new, start, templates};
@@ -20,8 +23,18 @@ use cli_commands::{data, storage, workspaces};
 use cli_output::Printer;
 use cli_output::failure::Outcome;
 
-pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome {
-    let global = &global.with_token(printer)?;
+pub fn dispatch(
+    printer: &Printer,
+    global: Global,
+    tenant: Option<TenantChoice>,
+    command: Command,
+) -> Outcome {
+    let mut global = global.with_token(printer)?;
+    if let Some(tenant) = tenant {
+        tenant.apply(&mut global)?;
+    }
+
+    let global = &global;
     let client = || global.client();
     match command {
         Command::Start(args) => run(start::run(global, printer, args)),
@@ -70,7 +83,9 @@ pub fn dispatch(printer: &Printer, global: Global, command: Command) -> Outcome 
         Command::Nodes(verb) => run(nodes::run(&client()?, printer, verb)),
         Command::Storage(verb) => run(storage::run(&client()?, printer, verb)),
         Command::Pools(verb) => run(pools::run(&client()?, printer, verb)),
+        Command::Reservations(verb) => run(reservations::run(&client()?, printer, verb)),
         Command::Volumes(verb) => run(volumes::run(&client()?, printer, verb)),
+        Command::Settings(verb) => run(settings::run(&client()?, printer, verb)),
         Command::Tenants(verb) => run(tenants::run(&client()?, printer, verb)),
         Command::Quotas(verb) => run(quotas::run(&client()?, printer, verb)),
         Command::Budgets(verb) => run(budgets::run(&client()?, printer, verb)),

@@ -11,6 +11,7 @@ mod runtime;
 mod server;
 #[cfg(feature = "server")]
 mod simulate;
+mod tenant_choice;
 #[cfg(test)]
 mod tests;
 
@@ -18,6 +19,7 @@ use args::{Cli, Command};
 use clap::{CommandFactory, FromArgMatches};
 use cli_output::{Colour, Printer};
 use std::process::ExitCode;
+use tenant_choice::TenantChoice;
 
 /// Parses the process arguments, runs the command and returns its exit code. `--version` prints `version`.
 pub fn main(version: &'static str) -> ExitCode {
@@ -38,9 +40,11 @@ fn parse_and_run(version: &'static str) -> ExitCode {
     if arguments.iter().any(|argument| argument == "--help") {
         definition = overview::with_flag_aliases(definition);
     }
+    let mut tenant = None;
     let parsed = definition
         .try_get_matches_from_mut(&arguments)
         .and_then(|mut matches| {
+            tenant = TenantChoice::from_matches(&definition, &matches);
             Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut definition))
         });
     let cli = parsed.unwrap_or_else(|error| {
@@ -68,8 +72,8 @@ fn parse_and_run(version: &'static str) -> ExitCode {
             | Command::Launcher(_)
             | Command::CheckSettings(_)
     );
-    let code =
-        dispatch::dispatch(&printer, cli.global.clone(), cli.command).unwrap_or_else(|failure| {
+    let code = dispatch::dispatch(&printer, cli.global.clone(), tenant, cli.command)
+        .unwrap_or_else(|failure| {
             printer.failure(&failure);
             if records_friction {
                 record(friction::cause_of(&failure));

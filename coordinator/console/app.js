@@ -2,6 +2,7 @@
 
 import { Component, html, render, useCallback, useEffect, useRef, useState } from "./vendor/preact-htm.js";
 import { ApiError, get, send, onSignedOut } from "./lib/api.js";
+import { canOpen, hasRole } from "./lib/roles.js";
 import { restorePage, useRoute } from "./lib/route.js";
 import { Empty, Page, ErrorMessage } from "./parts/basics.js";
 import { CalendarNotice } from "./parts/calendar-notice.js";
@@ -25,6 +26,7 @@ const PAGES = {
   adoption: () => import("./pages/adoption.js"),
   team: () => import("./pages/team.js"),
   costs: () => import("./pages/costs.js"),
+  audit: () => import("./pages/audit.js"),
   teams: () => import("./pages/teams.js"),
 };
 /** The detail page of each list page. @type {Record<string, string>} */
@@ -75,6 +77,22 @@ function CurrentPage({ whoami }) {
   return html`<${ErrorBoundary} key=${loaded.name + (shownId ?? "")}><${View} id=${shownId} query=${shownQuery} whoami=${whoami} /><//>`;
 }
 
+/** Keeps an auditor from pages that the server would reject. @param {{whoami: Whoami}} props */
+function PermittedPage({ whoami }) {
+  const { page, id } = useRoute();
+  const isPermitted = canOpen(whoami, page);
+  const isStartPage = page === "runs" && !id;
+  useEffect(() => {
+    if (!isPermitted && isStartPage) location.replace("#/costs");
+  }, [isPermitted, isStartPage]);
+
+  if (isPermitted) return html`<${CurrentPage} whoami=${whoami} />`;
+  if (isStartPage) return null;
+  return html`<${Page} title="No access">
+    <${Empty} title="Auditors see only costs and the audit log"><a href="#/costs">Go to Costs</a><//>
+  <//>`;
+}
+
 /** Returns the one-time code of a `platform open` link, and removes it from the URL and the history. */
 function takeLoginCode() {
   const params = new URLSearchParams(location.hash.replace(/^#\/?/, ""));
@@ -111,7 +129,9 @@ function App() {
   }, []);
   if (whoami === undefined) return null;
   if (whoami === null) return html`<${Login} key=${error?.message} enter=${enter} error=${error} />`;
-  return html`<${Layout} whoami=${whoami} leave=${() => setWhoami(null)}><${CalendarNotice} /><${CurrentPage} whoami=${whoami} /><//>`;
+  return html`<${Layout} whoami=${whoami} leave=${() => setWhoami(null)}>
+    ${hasRole(whoami, "viewer") && html`<${CalendarNotice} />`}<${PermittedPage} whoami=${whoami} />
+  <//>`;
 }
 
 render(html`<${App} />`, /** @type {Element} */ (document.getElementById("app")));

@@ -165,6 +165,8 @@ impl CoordinatorClient {
     fn validation(response: Result<Bytes, CallError>) -> Validation {
         match response {
             Ok(body) => match serde_json::from_slice::<Whoami>(&body) {
+                // An auditor may call no model, service or workspace.
+                Ok(whoami) if whoami.role == Role::Auditor.as_str() => Validation::Rejected,
                 Ok(whoami) => Validation::Valid(Arc::new(Caller::new(
                     whoami.tenant,
                     whoami.user,

@@ -18,10 +18,16 @@ pub enum Action {
         signal: Signal,
         cause: StopCause,
     },
-    /// Record, then send, the signal that warns of the time limit. Once per attempt, even across agent restarts.
+    /// Record, then send, the signal that warns of the time limit. Once per limit, even across agent restarts.
     Warn { key: Key, signal: WarningSignal },
     /// Write the assignment's notice to the rank's log, unless it was written before an agent restart.
     WriteNotice(Key),
+    /// Write the assignment's changed time limit to disk.
+    RecordTimeLimit {
+        key: Key,
+        /// Whether a warning that was sent for the previous limit must be sent again for this one.
+        warns_again: bool,
+    },
     /// The rank survived SIGKILL. Report it as lost if it is stuck in the kernel.
     CheckHung(Key),
     /// The rank has ended, so its log can be uploaded.

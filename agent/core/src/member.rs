@@ -402,6 +402,25 @@ impl Rank {
         }
     }
 
+    /// Applies a changed time limit, which still counts from the start. A stop that has begun is not undone.
+    pub(crate) fn set_time_limit(&mut self, limit_ms: u64, now: Now, actions: &mut Vec<Action>) {
+        if limit_ms == self.assignment.workload.time_limit_ms || self.ended() || self.is_stopping()
+        {
+            return;
+        }
+        self.assignment.workload.time_limit_ms = limit_ms;
+
+        let was_warned = std::mem::take(&mut self.warned);
+        let warns_again = self
+            .warn_at_us()
+            .is_some_and(|at_us| at_us > now.boottime_us);
+        self.warned = was_warned && !warns_again;
+        actions.push(Action::RecordTimeLimit {
+            key: self.assignment.key,
+            warns_again,
+        });
+    }
+
     fn warn_at_us(&self) -> Option<u64> {
         let limit_us = self.time_limit_at_us().filter(|_| !self.warned)?;
         let warning = self.assignment.workload.warning?;

@@ -198,6 +198,7 @@ impl Core {
                 rank.assignment.grace_ms = assignment.grace_ms;
                 rank.assignment.stop_warning_ms = assignment.stop_warning_ms;
                 rank.assignment.fence = assignment.fence;
+                rank.set_time_limit(assignment.workload.time_limit_ms, now, actions);
                 let notice_changed = rank.assignment.notice != assignment.notice;
                 rank.assignment.notice = assignment.notice;
                 // Write the notice before any stop, because the log is final once the workload ends.

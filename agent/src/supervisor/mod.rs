@@ -498,6 +498,9 @@ impl Supervisor {
                 Action::Signal { key, signal, cause } => self.signal(key, signal, &cause),
                 Action::Warn { key, signal } => self.warn(key, signal),
                 Action::WriteNotice(key) => self.write_notice(key),
+                Action::RecordTimeLimit { key, warns_again } => {
+                    self.record_time_limit(key, warns_again)
+                }
                 Action::CheckHung(key) => self.check_for_hang(key),
                 Action::Ended(key) => self.on_ended(key),
                 Action::Retire(key) => {
@@ -599,6 +602,18 @@ impl Supervisor {
         tracing::info!(run = %key, signal = signal.as_str(), "sending time limit warning");
         if let Some(runtime) = self.runtime_of(&attempt.assignment) {
             runtime.signal(key, agent_core::Signal::Warn(signal));
+        }
+    }
+
+    fn record_time_limit(&self, key: Key, warns_again: bool) {
+        let Some((attempt, assignment)) = self.attempts.get(&key).zip(self.core.assignment(key))
+        else {
+            return;
+        };
+        let limit_ms = assignment.workload.time_limit_ms;
+        tracing::info!(run = %key, limit_ms, "time limit changed");
+        if let Err(error) = records::record_time_limit(attempt, limit_ms, warns_again) {
+            tracing::warn!(run = %key, %error, "failed to record the time limit");
         }
     }
 

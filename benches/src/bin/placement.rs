@@ -99,6 +99,7 @@ fn shape(devices: u32, share_milli: u32) -> Shape {
         gpu_memory_reserve_mib: 0,
         gpu_models: Vec::new(),
         only_model: None,
+        memory_share: None,
         cpu_milli: u64::from(devices) * u64::from(share_milli) * 8,
         memory_mib: u64::from(devices) * u64::from(share_milli) * 48,
         runtime: "process",

@@ -163,7 +163,12 @@ fn assignment(id: &str, spec: RunSpec, devices: Vec<GrantedDevice>) -> Assignmen
             source_sha256: String::new(),
             requirements_path: spec.requirements_path.unwrap_or_default(),
             image: String::new(),
-            time_limit_ms: spec.time_limit_ms.unwrap_or(0),
+            time_limit_ms: spec
+                .time_limit_ms
+                .into_iter()
+                .chain(spec.total_time_limit_ms)
+                .min()
+                .unwrap_or(0),
             tags: spec.tags,
             model: spec.model.unwrap_or_default(),
             tenant: spec.tenant.unwrap_or_else(|| "default".to_owned()),

@@ -16,9 +16,9 @@ const GROUPS: [(&str, &[&str]); 6] = [
         "schedule", "sync", "import", "dev",
     ]),
     ("Serve", &["models", "deploy", "deployments", "predict", "label", "alerts", "approvals"]),
-    ("Costs", &["cost", "budgets", "quotas", "adoption"]),
+    ("Costs", &["cost", "budgets", "quotas", "reservations", "adoption"]),
     ("Administration", &[
-        "tenants", "invite", "tokens", "sso", "people", "policy", "notifications", "audit", "decisions", "simulate",
+        "tenants", "invite", "tokens", "sso", "people", "policy", "settings", "notifications", "audit", "decisions", "simulate",
         "friction", "calendar",
     ]),
     ("Servers", &["nodes", "pools", "volumes", "storage", "cluster", "coordinator", "agent", "gateway", "provisioner"]),

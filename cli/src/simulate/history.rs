@@ -9,7 +9,9 @@ use coordinator_admission::Rejection;
 use coordinator_api::{array_from_http, read_frame, run_from_http};
 use coordinator_core::arrays::Array;
 use coordinator_core::state::State;
-use coordinator_simulation::history::{History, ReplayResult, compare, propose, replay};
+use coordinator_simulation::history::{
+    ASSUMPTIONS, History, OrderResult, ReplayResult, compare, compare_orders, propose, replay,
+};
 use platform_proto::http::{HistoryPage, Whoami};
 use platform_spec::duration;
 use std::collections::BTreeMap;
@@ -56,6 +58,11 @@ pub async fn run(
         .keys()
         .map(|pool| frame.capacity_milli(pool))
         .sum();
+
+    let order = describe_order(&frame);
+    let proposed_order = proposed.as_ref().map(describe_order);
+    let orders = orders_with_progress(printer, &history, &frame, capacity_milli)?;
+
     let started = Instant::now();
     let current = replay_with_progress(printer, "today's quotas", &history, frame.clone(), false);
     let proposed =
@@ -74,13 +81,16 @@ pub async fn run(
             .count(),
         comparison: compare(&history, &current, proposed.as_ref(), capacity_milli),
         refusals: count_rejections(&current, proposed.as_ref()),
+        order,
+        proposed_order,
+        orders,
+        assumptions: &ASSUMPTIONS,
         calibration: calibrated.calibration.unwrap_or_default(),
         times_real_time: (until_us - since_us) as f64 / 1e6 / elapsed_s.max(1e-6),
     };
     printer.result(&report, |paint| report::comparison(&report, paint))?;
     printer.note(&format!(
-        "{} replayed at {:.0}x real time; assumes that all current nodes are ready, each run takes as long \
-         as its last attempt, preempted runs restart from scratch, and no budgets apply",
+        "{} replayed at {:.0}x real time",
         duration(until_us - since_us),
         report.times_real_time
     ));
@@ -148,6 +158,38 @@ fn replay_with_progress(
     });
     bar.finish_and_clear();
     replayed
+}
+
+fn orders_with_progress(
+    printer: &Printer,
+    history: &History,
+    frame: &State,
+    capacity_milli: u64,
+) -> Result<Vec<OrderResult>, Failure> {
+    let bar = printer.bar(
+        history.runs.len() as u64,
+        "{msg} {wide_bar} {pos}/{len} runs",
+    );
+    let orders = compare_orders(history, frame, capacity_milli, &mut |order, progress| {
+        bar.set_message(order.as_str());
+        bar.set_position(progress.submitted as u64);
+    });
+    bar.finish_and_clear();
+    orders.map_err(|rejection| {
+        Failure::error(format!("failed to compare orders: {}", rejection.message))
+    })
+}
+
+/// Returns the order that all pools have, or else that of each pool.
+fn describe_order(state: &State) -> String {
+    let pools = || state.pools().values();
+    let first = pools().next().map(|pool| pool.order).unwrap_or_default();
+    if pools().all(|pool| pool.order == first) {
+        return first.as_str().to_owned();
+    }
+
+    let each = pools().map(|pool| format!("{} in {}", pool.order.as_str(), pool.name));
+    each.collect::<Vec<_>>().join(", ")
 }
 
 /// Counts rejected runs by reason. When simulating proposed quotas, omits runs that the current quotas also reject.

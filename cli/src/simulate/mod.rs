@@ -1,5 +1,6 @@
 //! `platform simulate`: replays the cluster's history or a trace through the scheduler.
 
+mod assumptions;
 pub mod history;
 mod placement;
 mod proposal;
@@ -17,7 +18,8 @@ use std::path::PathBuf;
 
 const HISTORY_EXAMPLES: &str = "\
 With --history, the actual results are compared with a replay under the current quotas and, with --quotas, \
-under the proposed ones. The replay runs locally, not on the coordinator. The file is TOML:
+under the proposed ones. A second table shows what each queue order would have given. \
+The replay runs locally, not on the coordinator. The file is TOML:
   [[quota]]      # replaces the tenant's quota in the pool
   tenant = \"nlp\"
   pool = \"default\"

@@ -1,5 +1,6 @@
 //! `platform simulate placement`: reads a trace of pods, times their placement on nodes and writes the results.
 
+use super::assumptions::with_assumptions;
 use clap::Args;
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit, on_path};
@@ -23,6 +24,11 @@ Examples:
       --order order.txt --out decisions.csv
   echo 0,openb-pod-0017 | platform simulate placement --nodes nodes.csv \\
       --pods pods.csv";
+
+const ASSUMPTIONS: [&str; 2] = [
+    "Pods are placed in order of arrival, and never leave. A pod that does not fit is not queued.",
+    "The policy knows the mix of pods in advance, but not their order. No quotas apply.",
+];
 
 /// Arguments of `platform simulate placement`.
 #[derive(Debug, Args)]
@@ -70,7 +76,9 @@ fn replay(printer: &Printer, nodes: &Path, pods: &Path, order: &Path, out: &Path
         .replay(arrivals, BufWriter::new(decisions))
         .map_err(|fault| failure(&fault, order))?;
     let summary = PlacementSummary::new(replay.stats(), setup_time, started.elapsed());
-    printer.finish(&summary, |_| summary.text())
+    printer.finish(&summary, |_| {
+        with_assumptions(&summary.text(), &summary.assumptions)
+    })
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -83,11 +91,15 @@ struct PlacementSummary {
     /// One-time setup: reading the trace and computing the placement algorithm's prices for its workload mix.
     prepared_ms: f64,
     decision_us: f64,
+    order: &'static str,
+    assumptions: [&'static str; 2],
 }
 
 impl PlacementSummary {
     fn new(tally: PlacementStats, setup_time: Duration, decision_time: Duration) -> Self {
         Self {
+            order: "arrival",
+            assumptions: ASSUMPTIONS,
             arrivals: tally.arrivals,
             refused: tally.rejected,
             gpus: tally.capacity_milli as f64 / 1_000.0,

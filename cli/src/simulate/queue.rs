@@ -1,14 +1,16 @@
 //! `platform simulate queue`: replays a job trace through the scheduler.
 
+use super::assumptions::with_assumptions;
 use clap::{Args, ValueEnum};
 use cli_client::parse;
 use cli_output::failure::{Failure, Outcome, exit, on_path};
 use cli_output::{Paint, Printer, tables};
 use coordinator_admission::Rejection;
 use coordinator_simulation::queue::{
-    Cluster, PoolSettings, Progress, Report, Trace, simulate, write_schedule,
+    Cluster, PoolSettings, Progress, Report, Trace, assumptions, simulate, write_schedule,
 };
 use platform_spec::{PoolOrder, duration};
+use serde::Serialize;
 use std::fs::File;
 use std::io::{BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -33,7 +35,9 @@ Examples:
   platform simulate queue --jobs jobs.csv --cluster cluster.json \\
       --out schedule.csv --history before.csv --json
   platform simulate queue --jobs jobs.csv --cluster cluster.json \\
-      --out schedule.csv --policy platform --order fifo";
+      --out schedule.csv --policy platform --order fifo
+  platform simulate queue --jobs jobs.csv --cluster cluster.json \\
+      --out schedule.csv --no-checkpoint-share 0.5";
 
 /// Arguments of `platform simulate queue`.
 #[derive(Debug, Args)]
@@ -56,13 +60,34 @@ pub struct Queue {
     /// Scheduling policy
     #[arg(long, value_name = "NAME", default_value = "standard")]
     pub policy: Policy,
-    /// How the pool orders runs, as in `platform pools set`
+    /// How the pool orders runs, as in `platform pools set`. A new pool has `fifo`
     #[arg(long, value_name = "ORDER", default_value = "least-attained", value_parser = ["fifo", "shortest-predicted", "least-attained"])]
     pub order: String,
     /// Wait time after which a run moves to the front of the queue. The policy `least-attained` uses 12d
     /// [default: 1d]
     #[arg(long = "age-bound", value_name = "TIME", value_parser = parse::duration_ms)]
     pub age_bound_ms: Option<u64>,
+    /// Share of the runs, from 0 to 1, that cannot checkpoint and start over when preempted
+    #[arg(long, value_name = "SHARE", default_value = "0", value_parser = parse_share, allow_negative_numbers = true)]
+    pub no_checkpoint_share: f64,
+}
+
+fn parse_share(text: &str) -> Result<f64, &'static str> {
+    let share = text
+        .parse()
+        .ok()
+        .filter(|share| (0.0..=1.0).contains(share));
+    share.ok_or("expected a number from 0 to 1, such as 0.5 for half of the runs")
+}
+
+/// Output of `platform simulate queue`.
+#[derive(Serialize)]
+struct QueueResult<'a> {
+    order: &'static str,
+    no_checkpoint_share: f64,
+    #[serde(flatten)]
+    report: &'a Report,
+    assumptions: Vec<String>,
 }
 
 /// Scheduling policy to simulate.
@@ -92,7 +117,8 @@ impl Queue {
 
 /// Replays a trace, writes the schedule and prints statistics.
 pub fn run(printer: &Printer, args: &Queue) -> Outcome {
-    let trace = Trace::read(open(&args.jobs)?, &name(&args.jobs)).map_err(usage_error)?;
+    let mut trace = Trace::read(open(&args.jobs)?, &name(&args.jobs)).map_err(usage_error)?;
+    trace.disable_checkpoints(args.no_checkpoint_share);
     let cluster = Cluster::read(open(&args.cluster)?, &name(&args.cluster)).map_err(usage_error)?;
     let history = match &args.history {
         Some(path) => Trace::read_history(open(path)?, &name(path)).map_err(usage_error)?,
@@ -115,8 +141,15 @@ pub fn run(printer: &Printer, args: &Queue) -> Outcome {
     write_schedule(&mut out, &trace, &cluster, &outcome)
         .and_then(|()| out.flush())
         .map_err(on_path("write", &args.out))?;
+
     let report = Report::new(&trace, &cluster, &outcome);
-    printer.result(&report, |paint| summary(&report, paint))?;
+    let result = QueueResult {
+        order: args.pool().order.as_str(),
+        no_checkpoint_share: args.no_checkpoint_share,
+        report: &report,
+        assumptions: assumptions(&trace, &cluster, args.pool()),
+    };
+    printer.result(&result, |paint| summary(&result, paint))?;
     printer.note(&format!(
         "{} simulated in {elapsed_s:.1} s ({:.0}x real time); schedule written to {}",
         duration((report.makespan_s * SECOND_US) as u64),
@@ -149,10 +182,12 @@ pub(super) fn usage_error(rejection: Rejection) -> Failure {
 }
 
 /// Renders the cluster-wide statistics, then one row per tenant.
-fn summary(report: &Report, paint: Paint) -> String {
+fn summary(result: &QueueResult<'_>, paint: Paint) -> String {
+    let report = result.report;
     let time = |seconds: f64| duration((seconds * SECOND_US) as u64);
     let percent = |share: f64| format!("{:.2} %", share * 100.0);
     let totals = tables::pairs(&[
+        ("order", result.order.to_owned()),
         ("runs", report.runs.to_string()),
         (
             "completion",
@@ -178,6 +213,10 @@ fn summary(report: &Report, paint: Paint) -> String {
                 "{}: {} reclaimed, {} displaced, {} moved",
                 report.preemptions, report.reclaimed, report.displaced, report.moved
             ),
+        ),
+        (
+            "lost work",
+            format!("{:.1} GPU hours", report.lost_gpu_hours),
         ),
         (
             "utilisation",
@@ -228,7 +267,10 @@ fn summary(report: &Report, paint: Paint) -> String {
         rows,
         paint,
     );
-    format!("{}\n\n{}", totals.trim_end(), tenants)
+    with_assumptions(
+        &format!("{}\n\n{tenants}", totals.trim_end()),
+        &result.assumptions,
+    )
 }
 
 #[cfg(test)]
@@ -252,6 +294,7 @@ mod tests {
             policy: Policy::Platform,
             order: "least-attained".to_owned(),
             age_bound_ms: None,
+            no_checkpoint_share: 0.0,
         };
         let outcome = run(&printer, &args);
         let schedule = std::fs::read_to_string(path("schedule.csv")).ok();
@@ -294,6 +337,14 @@ mod tests {
         ]
         .into();
         insta::assert_snapshot!(all.join("\n\n"));
+    }
+
+    #[test]
+    fn share_must_be_between_zero_and_one() {
+        assert_eq!(parse_share("0.5"), Ok(0.5));
+        for text in ["50", "-0.1", "NaN", "half", ""] {
+            assert!(parse_share(text).is_err(), "{text}");
+        }
     }
 
     #[test]

@@ -1,7 +1,10 @@
 //! Renders `platform simulate --history`: each tenant's actual results next to the simulated results.
 
+use super::assumptions::with_assumptions;
 use cli_output::{Paint, amounts, tables};
-use coordinator_simulation::history::{Calibration, Comparison, PeriodStats, TenantComparison};
+use coordinator_simulation::history::{
+    Calibration, Comparison, OrderResult, PeriodStats, TenantComparison,
+};
 use platform_spec::duration;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -23,9 +26,22 @@ pub struct Report {
     pub calibration: Calibration,
     /// Replay speed as a multiple of real time, measured without start estimates.
     pub times_real_time: f64,
+    /// Queue order of the replay with the current settings. Names each pool if they differ.
+    pub order: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proposed_order: Option<String>,
+    /// What each order would have given, under the current quotas.
+    pub orders: Vec<OrderResult>,
+    pub assumptions: &'static [&'static str],
 }
 
 pub fn comparison(report: &Report, paint: Paint) -> String {
+    let order = match &report.proposed_order {
+        Some(proposed) if *proposed != report.order => {
+            format!("{}; proposed: {proposed}", report.order)
+        }
+        _ => report.order.clone(),
+    };
     let header = tables::pairs(&[
         (
             "period",
@@ -36,6 +52,7 @@ pub fn comparison(report: &Report, paint: Paint) -> String {
                 amounts::milli(report.capacity_milli)
             ),
         ),
+        ("order", order),
         ("estimates", estimates(&report.calibration)),
     ]);
     let tenants = report.comparison.tenants.iter().flat_map(|tenant| {
@@ -61,6 +78,8 @@ pub fn comparison(report: &Report, paint: Paint) -> String {
         paint,
     );
     let mut text = format!("{}\n\n{table}", header.trim_end());
+    text.push_str("\nWith the current quotas and one order in all pools:\n");
+    text.push_str(&orders(&report.orders, paint));
     if report.calibration.scored().0 > 0 {
         text.push('\n');
         text.push_str(&leads(&report.calibration, paint));
@@ -68,7 +87,29 @@ pub fn comparison(report: &Report, paint: Paint) -> String {
     for (reason, runs) in &report.refusals {
         text.push_str(&format!("\nrejected {runs}: {reason}\n"));
     }
-    text
+    with_assumptions(&text, report.assumptions)
+}
+
+fn orders(results: &[OrderResult], paint: Paint) -> String {
+    let rows = results.iter().map(|result| {
+        let suffix = if result.assumes_checkpoints {
+            ", with checkpoints"
+        } else {
+            ""
+        };
+        vec![
+            format!("{}{suffix}", result.order),
+            result.total.not_started.to_string(),
+            duration(result.total.wait_mean_us),
+            duration(result.total.wait_p95_us),
+            result.total.preemptions.to_string(),
+        ]
+    });
+    tables::table(
+        &["ORDER", "UNSTARTED", "MEAN WAIT", "P95", "PREEMPTED"],
+        rows.collect(),
+        paint,
+    )
 }
 
 fn rows(tenant: &TenantComparison, name: String, currency: &str) -> Vec<Vec<String>> {
@@ -184,6 +225,14 @@ mod tests {
                 }],
             },
             times_real_time: 123_456.0,
+            order: "fifo".to_owned(),
+            proposed_order: Some("shortest-predicted".to_owned()),
+            orders: vec![OrderResult {
+                order: "least-attained",
+                assumes_checkpoints: true,
+                total: figures(40, 9),
+            }],
+            assumptions: &["No node fails."],
         };
         insta::assert_snapshot!(comparison(&report, Paint::default()));
     }

@@ -1,5 +1,6 @@
 //! `platform simulate --sacct`: compares a Slurm cluster's recorded waits with those under our scheduler.
 
+use super::assumptions::with_assumptions;
 use super::queue::usage_error;
 use clap::Args;
 use cli_output::failure::{Outcome, exit, on_path};
@@ -137,8 +138,5 @@ fn summary(comparison: &Comparison, paint: Paint) -> String {
         );
         text += &format!("\n\nRows left out: {}.", causes.join(", "));
     }
-    format!(
-        "{text}\n\nAssumptions:\n- {}\n",
-        comparison.assumptions.join("\n- ")
-    )
+    with_assumptions(&text, &comparison.assumptions)
 }

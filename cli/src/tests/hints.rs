@@ -1,7 +1,6 @@
 //! Checks that the commands suggested in messages use valid flags.
 
-use crate::args::Cli;
-use clap::CommandFactory;
+use crate::args::definition;
 use std::path::{Path, PathBuf};
 
 /// Collects the Rust source files under `folder`, skipping `target`.
@@ -57,7 +56,7 @@ fn suggested_commands_use_existing_flags() {
     for folder in ["agent", "cli", "coordinator"] {
         sources(&repository.join(folder), &mut files);
     }
-    let mut root = Cli::command();
+    let mut root = definition();
     root.build();
     let (mut checked, mut errors) = (0, Vec::new());
     for file in files {

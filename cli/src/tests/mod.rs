@@ -3,3 +3,4 @@
 mod aliases;
 mod help;
 pub mod hints;
+mod tenant_flag;

@@ -8,6 +8,7 @@ pub mod datasets;
 mod pipelines;
 mod runs;
 mod serving;
+mod settings_file;
 mod support;
 #[cfg(test)]
 mod tests;
@@ -20,5 +21,6 @@ pub use costs::*;
 pub use pipelines::*;
 pub use runs::*;
 pub use serving::*;
+pub use settings_file::*;
 pub use support::*;
 pub use tracking::*;

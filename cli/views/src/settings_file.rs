@@ -5,7 +5,9 @@ use crate::tracking::retention;
 use cli_output::Paint;
 use cli_output::amounts::count;
 use cli_output::tables::{plain, table};
-use platform_proto::http::{ChangeEffect, ReplayedWaits, SettingAction, SettingDifference, SettingsReport, WaitReplay};
+use platform_proto::http::{
+    ChangeEffect, ReplayedWaits, SettingAction, SettingDifference, SettingsReport, WaitReplay,
+};
 use platform_spec::duration;
 
 const MAX_NAMED_ENTRIES: usize = 5;
@@ -16,7 +18,12 @@ pub fn settings_report(report: &SettingsReport, is_pruned: bool, paint: Paint) -
     if let Some(simulation) = &report.simulation {
         parts.push(live_runs(&simulation.effect, paint));
         parts.extend(simulation.replay.iter().map(|replay| waits(replay, paint)));
-        parts.extend(simulation.policy.iter().map(|tested| policy_tested(tested, paint)));
+        parts.extend(
+            simulation
+                .policy
+                .iter()
+                .map(|tested| policy_tested(tested, paint)),
+        );
     }
     parts.extend(report.retention.iter().map(|view| retention(view, paint)));
     if !is_pruned && !report.omitted.is_empty() {
@@ -32,7 +39,11 @@ pub fn settings_report(report: &SettingsReport, is_pruned: bool, paint: Paint) -
         format!("dry run: {changes} to apply; nothing was changed")
     });
 
-    let parts: Vec<&str> = parts.iter().map(|part| part.trim_end()).filter(|part| !part.is_empty()).collect();
+    let parts: Vec<&str> = parts
+        .iter()
+        .map(|part| part.trim_end())
+        .filter(|part| !part.is_empty())
+        .collect();
     parts.join("\n\n") + "\n"
 }
 
@@ -48,7 +59,8 @@ pub fn setting_differences(differences: &[SettingDifference]) -> String {
         text += &format!("{sign} {}\n", plain(&difference.entry));
 
         for key in &difference.keys {
-            let [before, after] = [&key.before, &key.after].map(|value| value.as_deref().unwrap_or("unset"));
+            let [before, after] =
+                [&key.before, &key.after].map(|value| value.as_deref().unwrap_or("unset"));
             let value = match difference.action {
                 SettingAction::Add => after.to_owned(),
                 SettingAction::Change => format!("{before} -> {after}"),
@@ -70,7 +82,10 @@ fn omissions(omitted: &[SettingDifference]) -> String {
     if omitted.len() > MAX_NAMED_ENTRIES {
         names.push(format!("and {} more", omitted.len() - MAX_NAMED_ENTRIES));
     }
-    format!("not in the file, and left as it is without --prune: {}", plain(&names.join(", ")))
+    format!(
+        "not in the file, and left as it is without --prune: {}",
+        plain(&names.join(", "))
+    )
 }
 
 fn live_runs(effect: &ChangeEffect, paint: Paint) -> String {
@@ -79,7 +94,17 @@ fn live_runs(effect: &ChangeEffect, paint: Paint) -> String {
     for group in &effect.groups {
         for run in &group.runs {
             let detail = run.detail.as_deref().unwrap_or("-");
-            rows.push([run.run.as_str(), &run.name, &run.tenant, &group.outcome, detail].map(plain).to_vec());
+            rows.push(
+                [
+                    run.run.as_str(),
+                    &run.name,
+                    &run.tenant,
+                    &group.outcome,
+                    detail,
+                ]
+                .map(plain)
+                .to_vec(),
+            );
         }
         let unlisted = group.count.saturating_sub(group.runs.len() as u64);
         if unlisted > 0 {
@@ -93,7 +118,11 @@ fn live_runs(effect: &ChangeEffect, paint: Paint) -> String {
     if rows.is_empty() {
         return format!("no running or queued run would be affected\n{notes}");
     }
-    table(&["run", "name", "tenant", "would be", "detail"], rows, paint) + &notes
+    table(
+        &["run", "name", "tenant", "would be", "detail"],
+        rows,
+        paint,
+    ) + &notes
 }
 
 fn waits(replay: &WaitReplay, paint: Paint) -> String {
@@ -102,13 +131,29 @@ fn waits(replay: &WaitReplay, paint: Paint) -> String {
     }
 
     let figures = |waits: &ReplayedWaits| {
-        [duration(waits.wait_mean_us), duration(waits.wait_p95_us), waits.preemptions.to_string(), waits.rejected.to_string()]
+        [
+            duration(waits.wait_mean_us),
+            duration(waits.wait_p95_us),
+            waits.preemptions.to_string(),
+            waits.rejected.to_string(),
+        ]
     };
     let mut rows = Vec::new();
-    for tenant in replay.tenants.iter().filter(|tenant| tenant.current != tenant.proposed) {
+    for tenant in replay
+        .tenants
+        .iter()
+        .filter(|tenant| tenant.current != tenant.proposed)
+    {
         let mut row = vec![plain(&tenant.tenant), tenant.runs.to_string()];
-        for (before, after) in figures(&tenant.current).into_iter().zip(figures(&tenant.proposed)) {
-            row.push(if before == after { after } else { format!("{before} -> {after}") });
+        for (before, after) in figures(&tenant.current)
+            .into_iter()
+            .zip(figures(&tenant.proposed))
+        {
+            row.push(if before == after {
+                after
+            } else {
+                format!("{before} -> {after}")
+            });
         }
         rows.push(row);
     }
@@ -117,5 +162,19 @@ fn waits(replay: &WaitReplay, paint: Paint) -> String {
     if rows.is_empty() {
         return format!("{title}: no tenant's waits would change");
     }
-    format!("{title}:\n{}", table(&["tenant", "runs", "mean wait", "p95", "preemptions", "rejected"], rows, paint))
+    format!(
+        "{title}:\n{}",
+        table(
+            &[
+                "tenant",
+                "runs",
+                "mean wait",
+                "p95",
+                "preemptions",
+                "rejected"
+            ],
+            rows,
+            paint
+        )
+    )
 }

@@ -40,7 +40,15 @@ pub fn discount_percent(
             Some(Selector::Tenant(name)) => {
                 tenant_and_ancestors(tenants, tenant).any(|ancestor| ancestor.name.as_str() == name)
             }
-            Some(Selector::Priority(class)) => spec.priority_class.as_deref() == Some(class),
+            Some(Selector::Priority(class)) => {
+                // A low priority is cheaper because the run can be preempted.
+                let is_low = policy
+                    .priority_classes
+                    .get(class)
+                    .is_some_and(|class| class.priority < 0);
+                spec.priority_class.as_deref() == Some(class)
+                    && !(is_low && spec.accounting.no_low_priority_discount)
+            }
             Some(Selector::Tag(..)) | None => false,
         };
         if matches {

@@ -17,3 +17,9 @@ export function hasRoleIn(whoami, role, tenant) {
 export function canManage(whoami, { user, tenant }) {
   return hasRoleIn(whoami, user === whoami.user ? "member" : "tenant-admin", tenant);
 }
+
+/** Whether the viewer sees the costs and audit entries of all tenants. @param {Whoami} whoami */
+export const canAudit = (whoami) => whoami.role === "auditor" || hasRole(whoami, "platform-admin");
+
+/** Whether a page has anything for the viewer. @param {Whoami} whoami @param {string} page */
+export const canOpen = (whoami, page) => whoami.role !== "auditor" || page === "costs" || page === "audit";

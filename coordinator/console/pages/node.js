@@ -50,6 +50,8 @@ function Notices({ node }) {
     ${node.reason && html`<${Notice} kind="warning">
       ${node.drain_deadline_us && html`<p>${drainProgress(node.runs.length, node.drain_deadline_us)}</p>`}
       <p>The node is ${node.state}: ${node.reason}</p><//>`}
+    ${node.reservations?.map(({ name, devices, description }) => html`<${Notice}>
+      Reservation ${name} has ${plural(devices.length, "GPU")} of this node ${description}.<//>`)}
     ${node.faults?.map((fault) => html`<${Notice} kind="warning">
       <p>${fault.device_index !== undefined && `GPU ${fault.device_index}: `}${fault.words}</p>
       <p class="muted">${fault.name}, <${Time} us=${fault.since_us} />, response: ${fault.response}</p><//>`)}

@@ -69,7 +69,7 @@ export default function Run({ id, query, whoami }) {
     <${Summary} run=${run} tracked=${tracked} progress=${progress} waits=${waits} pipeline=${provenance?.pipeline} />
     ${note && html`<p class="run-note">${note}</p>`}
     <${ErrorMessage} error=${error} />
-    ${waits && html`<${WaitReason} id=${id} />`}
+    ${waits && html`<${WaitReason} key=${run?.hold?.at_us ?? 0} id=${id} />`}
     ${!waits && (live || run?.element?.stopped_early) && run?.detail && html`<${Notice}>${run.detail}<//>`}
     ${run?.idle && html`<${Notice} kind="warning">
       This run's GPUs became idle <${Time} us=${run.idle.since_us} />, which has cost ${money(run.idle.cost_micro, run.currency)}.

@@ -1,4 +1,4 @@
-// A team's page: its quotas, budgets, storage and members.
+// A team's page: its quotas, use per user, limits, budgets, storage and members.
 
 import { html } from "../vendor/preact-htm.js";
 import { get } from "../lib/api.js";
@@ -8,6 +8,7 @@ import { hasRoleIn } from "../lib/roles.js";
 import { Empty, ErrorMessage, Loading, Notice, Page } from "../parts/basics.js";
 import { Budgets } from "./teams/budgets.js";
 import { TeamLink } from "./teams/layout.js";
+import { UsersAndLimits } from "./teams/limits.js";
 import { Members } from "./teams/members.js";
 import { Quotas } from "./teams/quotas.js";
 import { Storage } from "./teams/storage.js";
@@ -44,6 +45,7 @@ export default function Team({ id: team, query, whoami }) {
     <${ErrorMessage} error=${error} />
     <${Facts} tenant=${tenant} tenants=${tenants} />
     <${Quotas} ...${props} reload=${reload} />
+    ${hasRoleIn(whoami, "viewer", team) && html`<${UsersAndLimits} ...${props} />`}
     ${hasRoleIn(whoami, "viewer", team)
       ? html`<${Budgets} ...${props} /><${Storage} ...${props} /><${Members} ...${props} />`
       : html`<${Notice}>Only this team and its administrators see its budgets, storage and members here.<//>`}

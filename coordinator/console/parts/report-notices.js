@@ -2,7 +2,7 @@
 
 import { html } from "../vendor/preact-htm.js";
 import { exactTime, plural } from "../lib/format.js";
-import { hasRole } from "../lib/roles.js";
+import { canAudit } from "../lib/roles.js";
 import { Notice } from "./basics.js";
 
 /** @import { Whoami } from "../lib/types.js" */
@@ -17,7 +17,7 @@ export function ReportNotices({ whoami, missing }) {
     ? `${whoami.tenant} and the ${tenants.length - 1} tenants below it`
     : `the ${tenants.length > 1 ? "tenants" : "tenant"} ${tenants.join(", ")}`;
   return html`
-    ${!hasRole(whoami, "platform-admin") && html`<${Notice}>These figures cover only ${scope}. Platform administrators see all tenants.<//>`}
+    ${!canAudit(whoami) && html`<${Notice}>These figures cover only ${scope}. Platform administrators see all tenants.<//>`}
     ${missing && html`<${Notice} kind="warning">
       <p>These figures may be too low: the database lacks ${plural(missing.records, "record")} from before ${exactTime(missing.until_us)}.</p>
       ${missing.other_coordinators && html`<p>Other coordinators have them. Give all coordinators one database with <code>--database</code>.</p>`}

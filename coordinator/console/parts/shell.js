@@ -2,11 +2,12 @@
 
 import { html, useEffect, useRef, useState } from "../vendor/preact-htm.js";
 import { get, send } from "../lib/api.js";
-import { hasRole } from "../lib/roles.js";
+import { canOpen, hasRole } from "../lib/roles.js";
 import { rememberPage, useRoute } from "../lib/route.js";
 import { switchTheme, useTheme } from "../lib/settings.js";
-import { DialogHost } from "./dialog.js";
+import { DialogHost, showToast } from "./dialog.js";
 import { Command, ErrorMessage } from "./basics.js";
+import { Select } from "./controls.js";
 import { Icon, Logo } from "./icons.js";
 
 /** @import { Whoami } from "../lib/types.js" */
@@ -14,7 +15,7 @@ import { Icon, Logo } from "./icons.js";
 /**
  * The navigation. `g` and then `key` opens a page. A phone's bar has room only for the `primary` ones.
  *
- * @type {{page: string, name: string, key: string, primary?: boolean, role?: "member"}[]}
+ * @type {{page: string, name: string, key: string, primary?: boolean, role?: "member" | "auditor"}[]}
  */
 const NAV_ITEMS = [
   { page: "runs", name: "Runs", key: "r", primary: true },
@@ -25,7 +26,34 @@ const NAV_ITEMS = [
   { page: "costs", name: "Costs", key: "c", primary: true },
   { page: "teams", name: "Teams", key: "t" },
   { page: "adoption", name: "Adoption", key: "a" },
+  { page: "audit", name: "Audit log", key: "l", primary: true, role: "auditor" },
 ];
+
+/** @param {Whoami} whoami */
+function navItems(whoami) {
+  return NAV_ITEMS.filter(({ page, role }) => {
+    if (role === "auditor") return whoami.role === role;
+    return canOpen(whoami, page) && (!role || hasRole(whoami, role));
+  });
+}
+
+/** Lets a person in several tenants choose one. @param {{whoami: Whoami}} props */
+function TenantSwitch({ whoami }) {
+  // All tabs share the session, so all of them reload.
+  useEffect(() => {
+    const channel = new BroadcastChannel("tenant");
+    channel.onmessage = () => location.reload();
+    return () => channel.close();
+  }, []);
+  const choose = (/** @type {string} */ tenant) => send("POST", "session", { tenant }).then(
+    () => new BroadcastChannel("tenant").postMessage(tenant),
+    (problem) => showToast(problem.message),
+  );
+
+  if (!whoami.memberships) return null;
+  const options = whoami.memberships.map(({ tenant }) => [tenant, tenant]);
+  return html`<${Select} label="Tenant" value=${whoami.tenant} options=${options} choose=${choose} />`;
+}
 
 function useShortcuts() {
   useEffect(() => {
@@ -70,7 +98,7 @@ export function Layout({ whoami, leave, children }) {
       }}>Skip to content</a>
       <a class="brand" href="#/runs"><${Logo} />platform</a>
       <nav aria-label="Pages">
-        ${NAV_ITEMS.filter(({ role }) => !role || hasRole(whoami, role)).map((item) => html`
+        ${navItems(whoami).map((item) => html`
           <a href="#/${item.page}" class=${item.primary ? "" : "secondary"} aria-current=${item.page === current ? "page" : undefined}
             title="${item.name} (g ${item.key})"><${Icon} name=${item.page} />${item.name}</a>`)}
       </nav>
@@ -79,7 +107,8 @@ export function Layout({ whoami, leave, children }) {
       <div class="foot">
         <button class="side-button" onClick=${switchTheme} aria-label="${other} theme"><${Icon} name="theme" />${other}</button>
         <button class="side-button" onClick=${signOut}><${Icon} name="leave" />Sign out</button>
-        <a class="who" href="#/teams?tab=tokens" title="Your tokens">
+        <${TenantSwitch} whoami=${whoami} />
+        <a class="who" ...${canOpen(whoami, "teams") && { href: "#/teams?tab=tokens", title: "Your tokens" }}>
           <div class="cut">${whoami.user}</div><div class="muted cut">${whoami.tenant} · ${whoami.role}</div></a>
       </div>
     </header>

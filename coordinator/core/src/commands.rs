@@ -12,9 +12,11 @@ pub use crate::cluster::bucket::SetBucket;
 pub use crate::cluster::ca::*;
 pub use crate::cluster::commands::*;
 pub use crate::cluster::storage::ChangeStorage;
+pub use crate::declared::commands::*;
 pub use crate::deletion::commands::*;
 pub use crate::deployments::commands::*;
 pub use crate::deployments::health::NoteOutage;
+pub use crate::deployments::moves::{AbandonMove, MoveFailure, MoveReplicas};
 pub use crate::deployments::restarts::*;
 pub use crate::deployments::token_limits::LimitTokens;
 pub use crate::health::commands::*;
@@ -30,6 +32,7 @@ pub use crate::prefetch::commands::*;
 pub use crate::provisioning::commands::*;
 pub(crate) use crate::queues::commands::*;
 pub use crate::quotas::commands::*;
+pub use crate::reservations::commands::*;
 pub use crate::runs::commands::*;
 pub use crate::schedules::commands::*;
 pub use crate::secrets::commands::*;
@@ -97,6 +100,9 @@ macro_rules! commands {
 commands! {
     Submit(Submit) = "run.submit",
     Cancel(Cancel) = "run.cancel",
+    UpdateRuns(UpdateRuns) = "run.update",
+    HoldRuns(HoldRuns) = "run.hold",
+    ReleaseRuns(ReleaseRuns) = "run.release",
     Enter(Enter) = "run.enter",
     NoteUse(NoteUse) = "run.use",
     NoteStall(NoteStall) = "run.stall",
@@ -144,6 +150,9 @@ commands! {
     Quarantine(Quarantine) = "device.quarantine",
     ReleaseDevice(ReleaseDevice) = "device.release",
     SetPool(SetPool) = "pool.set",
+    SetMaxTimeLimit(SetMaxTimeLimit) = "pool.max-time-limit",
+    CreateReservation(CreateReservation) = "reservation.create",
+    DeleteReservation(DeleteReservation) = "reservation.delete",
     SetVolume(SetVolume) = "volume.set",
     DeleteVolume(DeleteVolume) = "volume.delete",
     SetProvisioning(SetProvisioning) = "pool.provision",
@@ -152,19 +161,24 @@ commands! {
     NoteLifetime(NoteLifetime) = "node.lifetime",
     RemoveNode(RemoveNode) = "node.remove",
     SetPolicy(SetPolicy) = "policy.set",
+    ApplySettings(ApplySettings) = "settings.apply",
     SetBudget(SetBudget) = "budget.set",
     RemoveBudget(RemoveBudget) = "budget.remove",
     ChangeSupport(ChangeSupport) = "support.change",
     CreateTenant(CreateTenant) = "tenant.create",
     SetTenant(SetTenant) = "tenant.set",
+    SetOwnedTags(SetOwnedTags) = "tenant.own-tags",
     SetException(SetException) = "tenant.allow",
     SetQuota(QuotaChange) = "quota.set",
+    SetUsageLimits(SetUsageLimits) = "quota.limits",
     SetSecret(SetSecret) = "secret.set",
     RemoveSecret(RemoveSecret) = "secret.remove",
     CreateToken(CreateToken) = "token.create",
+    CreateLimitedToken(CreateLimitedToken) = "token.create",
     RevokeToken(RevokeToken) = "token.revoke",
     RenewToken(RenewToken) = "token.renew",
     RevokeAccess(RevokeAccess) = "people.revoke-access",
+    GrantMembership(GrantMembership) = "people.add-tenant",
     AcceptInvitation(AcceptInvitation) = "invitation.accept",
     NoteLogin(NoteLogin) = "user.login",
     NoteTokenUses(NoteTokenUses) = "token.use",
@@ -200,6 +214,8 @@ commands! {
     ReplaceReplica(ReplaceReplica) = "deployment.replace-replica",
     MakeRoom(MakeRoom) = "deployment.make-room",
     EndStuckRollout(EndStuckRollout) = "deployment.stuck-rollout",
+    MoveReplicas(MoveReplicas) = "plan.move-replicas",
+    AbandonMove(AbandonMove) = "plan.abandon-move",
     NoteOutage(NoteOutage) = "deployment.outage",
     NoteDrift(NoteDrift) = "deployment.drift",
     NoteAccuracy(NoteAccuracy) = "deployment.accuracy",

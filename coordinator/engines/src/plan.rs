@@ -3,6 +3,7 @@
 use crate::config::Architecture;
 use crate::flags::Flags;
 use crate::memory::{Device, estimate};
+use coordinator_admission::runs::attached_models;
 use coordinator_admission::{DeviceDescription, NodeDescription, Rejection, ensure};
 use platform_spec::services::{Engine, HttpServer, LlmMemory, default_deployment_name};
 use platform_spec::{Policy, RankDemand, WHOLE_DEVICE_MILLI, WorkloadSpec};
@@ -203,8 +204,8 @@ fn candidate_gpus<'a>(
     Ok(gpus)
 }
 
-/// Limits the run to the lowest per-GPU cap of all the model's names, and returns that cap. Admission knows only the
-/// deployment's name, so `--name` would otherwise lift the cap.
+/// Limits the run to the lowest per-GPU cap of all the model's names, and returns that cap. The memory estimate
+/// needs it before admission.
 fn apply_cap(
     policy: &Policy,
     model: &Model,
@@ -215,7 +216,8 @@ fn apply_cap(
         .names
         .iter()
         .flat_map(|name| [name.clone(), default_deployment_name(name)])
-        .chain(run.model.clone());
+        .chain(run.model.clone())
+        .chain(attached_models(run));
     let Some((cap_mib, name)) = names
         .filter_map(|name| Some((policy.gpu_memory_cap_mib(&name)?, name)))
         .min()

@@ -26,7 +26,7 @@ impl Share {
         if since_us < until_us {
             self.runs
                 .extend((!row.is_node_overhead()).then_some(row.run));
-            self.gpu_milli_us += gpu_milli_us(row.share_milli, since_us, until_us);
+            self.gpu_milli_us += gpu_milli_us(row.gpu_milli(), since_us, until_us);
             self.cost_micro += u128::from(row.cost_within_micro(since_us, until_us));
         }
     }

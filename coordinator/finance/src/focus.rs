@@ -5,14 +5,13 @@
 
 use crate::statement::{Resource, Statement, UsageKey};
 use coordinator_core::budgets::CHARGE_PER_MICRO;
-use platform_spec::LedgerRow;
+use platform_spec::{HostResource, LedgerRow};
 
 /// Decimal places of every number. With fewer, price times quantity would not equal the cost of a short run.
 pub(crate) const PLACES: u32 = 12;
 const PER_MICRO: i128 = 10_i128.pow(PLACES - 6);
 const ONE: i128 = 10_i128.pow(PLACES);
 const PROVIDER: &str = "ML Platform";
-const UNIT: &str = "GPU-Hours";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ChargeKind {
@@ -30,7 +29,7 @@ pub(crate) struct Row<'a> {
     day: (u64, u64),
     device_model: &'a str,
     list_price_micro: u64,
-    gpu_milli_us: u128,
+    quantity_milli_us: u128,
     billed: i128,
 }
 
@@ -70,7 +69,7 @@ pub(crate) const COLUMNS: &[(&str, Column)] = &[
         "ConsumedQuantity",
         Number(|row| row.hours().map(|hours| row.zero_if_idle(hours))),
     ),
-    ("ConsumedUnit", Text(|row| row.hours().and(text(UNIT)))),
+    ("ConsumedUnit", Text(|row| row.hours().and(row.unit()))),
     (
         "ContractedCost",
         Number(|row| Some(row.zero_if_idle(row.list_cost()))),
@@ -99,7 +98,7 @@ pub(crate) const COLUMNS: &[(&str, Column)] = &[
         Number(|row| row.list_price()),
     ),
     ("PricingQuantity", Number(|row| row.hours())),
-    ("PricingUnit", Text(|row| row.hours().and(text(UNIT)))),
+    ("PricingUnit", Text(|row| row.hours().and(row.unit()))),
     ("ProviderName", Text(|_| text(PROVIDER))),
     ("PublisherName", Text(|_| text(PROVIDER))),
     ("ResourceId", Text(|row| row.resource_id())),
@@ -118,7 +117,10 @@ pub(crate) const COLUMNS: &[(&str, Column)] = &[
     ),
     ("ServiceSubcategory", Text(|_| text("Machine Learning"))),
     ("SkuId", Text(|row| text(row.device_model))),
-    ("SkuMeter", Text(|_| text("GPU Time"))),
+    (
+        "SkuMeter",
+        Text(|row| row.by_sku("GPU Time", "CPU Time", "Memory Time")),
+    ),
     ("SkuPriceDetails", Text(|_| None)),
     ("SkuPriceId", Text(|row| row.price_id())),
     ("SubAccountId", Text(|row| text(row.used?.tenant.as_str()))),
@@ -157,7 +159,7 @@ pub(crate) fn rows(statement: &Statement) -> Vec<Row<'_>> {
             day: used.day,
             device_model: &used.device_model,
             list_price_micro: used.list_price_micro,
-            gpu_milli_us: amount.gpu_milli_us,
+            quantity_milli_us: amount.quantity_milli_us,
             billed: billed_micro * PER_MICRO,
         };
         let discount_micro = i128::from(amount.discount_micro);
@@ -173,14 +175,14 @@ pub(crate) fn rows(statement: &Statement) -> Vec<Row<'_>> {
         statement
             .idle()
             .into_iter()
-            .map(|(idle, gpu_milli_us)| Row {
+            .map(|(idle, quantity_milli_us)| Row {
                 statement,
                 kind: ChargeKind::Idle,
                 used: None,
                 day: idle.day,
                 device_model: idle.device_model,
                 list_price_micro: idle.list_price_micro,
-                gpu_milli_us,
+                quantity_milli_us,
                 billed: 0,
             }),
     );
@@ -204,6 +206,18 @@ impl Row<'_> {
         })
     }
 
+    fn by_sku(&self, gpu: &str, cpu: &str, memory: &str) -> Option<String> {
+        text(match HostResource::from_sku(self.device_model) {
+            None => gpu,
+            Some(HostResource::Cpu) => cpu,
+            Some(HostResource::Memory) => memory,
+        })
+    }
+
+    fn unit(&self) -> Option<String> {
+        self.by_sku("GPU-Hours", "Core-Hours", "GiB-Hours")
+    }
+
     fn zero_if_idle(&self, number: i128) -> i128 {
         if self.kind == ChargeKind::Idle {
             0
@@ -212,9 +226,9 @@ impl Row<'_> {
         }
     }
 
-    /// Returns the quantity in GPU-hours, or `None` for a credit, which has no quantity or unit price.
+    /// Returns the quantity in [`Self::unit`], or `None` for a credit, which has no quantity or unit price.
     fn hours(&self) -> Option<i128> {
-        let hours = self.gpu_milli_us * ONE.unsigned_abs() / CHARGE_PER_MICRO;
+        let hours = self.quantity_milli_us * ONE.unsigned_abs() / CHARGE_PER_MICRO;
         (self.kind != ChargeKind::Discount).then_some(hours.cast_signed())
     }
 

@@ -45,6 +45,8 @@ pub(crate) struct UsageKey {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct UsageTotals {
     pub gpu_milli_us: u128,
+    /// The priced quantity: thousandths of a GPU, core or GiB, times microseconds.
+    pub quantity_milli_us: u128,
     /// Ledger charge after the discount.
     pub charged_micro: u64,
     pub discount_micro: u64,
@@ -134,7 +136,8 @@ impl Statement {
             if let Some(held) = &mut held {
                 held[index] += time;
             }
-            amount.gpu_milli_us += time;
+            amount.gpu_milli_us += gpu_milli_us(row.gpu_milli(), start_us, end_us);
+            amount.quantity_milli_us += time;
             amount.charged_micro = amount.charged_micro.saturating_add(charged_micro);
             if discount_percent > 0 {
                 let discount_micro =

@@ -321,6 +321,26 @@ fn statement_for_subset_of_tenants_omits_idle_and_shared_cost() {
 }
 
 #[test]
+fn cpus_and_memory_are_billed_in_their_own_units_and_add_no_gpu_time() {
+    let rows = ["CPU-core", "memory-GiB"].map(|sku| LedgerRow {
+        device_model: Some(sku.to_owned()),
+        share_milli: 4_000,
+        ..row(1, "ads", at(2, 0), at(2, 1), 50_000)
+    });
+    let history = history(SharedCost::Keep);
+    let statement = october(&history, &rows);
+
+    assert_eq!(
+        columns(&statement, &["SkuId", "PricingUnit"])[..2],
+        ["CPU-core|Core-Hours", "memory-GiB|GiB-Hours"]
+    );
+    for totals in statement.usage.values() {
+        assert_eq!((totals.charged_micro, totals.gpu_milli_us), (200_000, 0));
+    }
+    assert_eq!(statement.idle(), october(&history, &[]).idle());
+}
+
+#[test]
 fn node_overhead_is_billed_to_the_tenant_as_a_resource_of_its_own() {
     let provisioned = |run, attempt, hour| LedgerRow {
         attempt,

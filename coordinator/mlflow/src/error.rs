@@ -4,6 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use coordinator_api::server::ApiError;
+use coordinator_api::server::error::shorten;
 use coordinator_services::credentials::secrets::RandomError;
 use coordinator_tracking::{BlobError, TrackingError};
 use serde_json::json;
@@ -66,7 +67,7 @@ impl MlflowError {
 
 impl IntoResponse for MlflowError {
     fn into_response(self) -> Response {
-        let body = json!({ "error_code": self.code, "message": self.message });
+        let body = json!({ "error_code": self.code, "message": shorten(&self.message) });
         (self.status, Json(body)).into_response()
     }
 }

@@ -5,8 +5,34 @@ use crate::fit::fits_without;
 use coordinator_core::nodes::Node;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_spec::{NodeName, PoolName, RankDemand, TenantName};
-use std::collections::BTreeSet;
+use platform_spec::{NodeName, PoolName, RankDemand, RunId, TenantName};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum blocked runs to seek victims for per round, because each search may scan the entire pool.
+pub const MAX_PREEMPTORS: usize = 32;
+
+/// Puts each tenant's first blocked run before any tenant's second, if victims cannot be sought for all of them.
+/// Otherwise a tenant with many different blocked runs would keep the others from reclaiming their quotas.
+pub fn interleave_tenants(state: &State, blocked: &mut [RunId]) {
+    if blocked.len() <= MAX_PREEMPTORS {
+        return;
+    }
+
+    let mut counts: BTreeMap<_, usize> = BTreeMap::new();
+    let mut turns = Vec::with_capacity(blocked.len());
+    for id in &*blocked {
+        let count = counts
+            .entry(state.runs().get(id).map(|run| &run.tenant))
+            .or_default();
+        *count += 1;
+        turns.push((*count, *id));
+    }
+
+    turns.sort_by_key(|(turn, _)| *turn);
+    for (slot, (_, id)) in blocked.iter_mut().zip(turns) {
+        *slot = id;
+    }
+}
 
 /// Returns a superset of the nodes that could fit one rank after preempting tenants that match `can_preempt`.
 pub fn candidate_nodes<'a>(

@@ -80,6 +80,22 @@ impl DryRun {
         self.state.set_prediction(run, duration_ms);
     }
 
+    /// Starts and ends the advance reservations that are due. The runs in their way exit at once.
+    pub fn fire_reservation_timers(&mut self) {
+        if self
+            .state
+            .next_reservation_timer_us()
+            .is_none_or(|at_us| at_us > self.now_us)
+        {
+            return;
+        }
+        for event in self.apply(Command::Tick) {
+            if let Event::RunStopping { run } = event {
+                self.end(run, &EndKind::Stopped);
+            }
+        }
+    }
+
     /// Computes a plan at `at_us` without applying it.
     pub fn propose(&mut self, at_us: u64) -> Plan {
         self.planner.plan(&self.state, at_us)

@@ -7,7 +7,7 @@
 
 use crate::allocation::Pass;
 use crate::backfill::AvailabilityCache;
-use crate::placement::Inventory;
+use crate::placement::{Inventory, Placer};
 use crate::plan::Plan;
 use crate::preemption::{self, Occupancy};
 use coordinator_core::state::State;
@@ -119,6 +119,7 @@ impl Planner {
             .filter(|(pool, _)| requested.contains(pool))
             .map(|(pool, cache)| {
                 cache.inventory.begin_dry_run();
+                Placer::new(state, now_us).remove_nodes_in_maintenance(&mut cache.inventory);
                 let pass = Pass::new(
                     state,
                     pool,

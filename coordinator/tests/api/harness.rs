@@ -266,6 +266,7 @@ impl Platform {
             ("channel", "chat".to_owned()),
             ("pool", "default".to_owned()),
             ("view", "0".to_owned()),
+            ("reservation", "bios".to_owned()),
             ("volume", PRIVATE.to_owned()),
             ("workspace", "default".to_owned()),
             ("job", "job-1".to_owned()),

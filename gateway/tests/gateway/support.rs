@@ -271,6 +271,7 @@ async fn whoami(State(state): State<Arc<CoordinatorState>>, headers: HeaderMap) 
         return error_response(StatusCode::UNAUTHORIZED);
     }
     let whoami = Whoami {
+        memberships: Vec::new(),
         user: "ana".to_owned(),
         tenant: "research".to_owned(),
         role: "member".to_owned(),

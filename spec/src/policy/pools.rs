@@ -53,6 +53,9 @@ pub struct Pool {
     /// Set if the pool's nodes are jobs on a host cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provisioning: Option<Provisioning>,
+    /// Longest time limit that a run may request, and the limit of a run that requests none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_time_limit_ms: Option<u64>,
 }
 
 impl Pool {
@@ -64,6 +67,7 @@ impl Pool {
             order: PoolOrder::default(),
             age_bound_ms: Self::default_age_bound_ms(),
             provisioning: None,
+            max_time_limit_ms: None,
         }
     }
 

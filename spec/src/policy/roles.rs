@@ -3,10 +3,13 @@
 use crate::InvalidValue;
 use serde::{Deserialize, Serialize};
 
-/// Permissions of a token. Each user role includes the preceding ones.
+/// Permissions of a token. From `Viewer` to `PlatformAdmin`, each role includes the preceding ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
+    /// Can only read the costs of all tenants and the audit log.
+    // Ordered first, so that it passes no comparison with another role.
+    Auditor,
     /// Read-only access.
     Viewer,
     /// Can submit runs and stop their own.
@@ -28,6 +31,7 @@ pub enum Role {
 impl Role {
     pub fn as_str(self) -> &'static str {
         match self {
+            Self::Auditor => "auditor",
             Self::Viewer => "viewer",
             Self::Member => "member",
             Self::TenantAdmin => "tenant-admin",
@@ -42,6 +46,7 @@ impl Role {
     /// Parses the output of [`Self::as_str`], except `invitation`, which cannot be requested by name.
     pub fn parse(text: &str) -> Option<Self> {
         [
+            Self::Auditor,
             Self::Viewer,
             Self::Member,
             Self::TenantAdmin,
@@ -58,6 +63,9 @@ impl Role {
     pub fn includes(self, required: Self) -> bool {
         if !self.is_user_role() || !required.is_user_role() {
             return self == required;
+        }
+        if required == Self::Auditor {
+            return matches!(self, Self::Auditor | Self::PlatformAdmin);
         }
         self >= required
     }
@@ -90,5 +98,14 @@ mod tests {
         assert!(!Role::Gateway.includes(Role::Agent));
         assert!(!Role::Gateway.includes(Role::Viewer));
         assert!(!Role::PlatformAdmin.includes(Role::Gateway));
+    }
+
+    #[test]
+    fn only_platform_admin_includes_auditor() {
+        assert!(Role::PlatformAdmin.includes(Role::Auditor));
+        for role in [Role::Viewer, Role::Member, Role::TenantAdmin] {
+            assert!(!role.includes(Role::Auditor));
+            assert!(!Role::Auditor.includes(role));
+        }
     }
 }

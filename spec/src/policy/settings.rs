@@ -63,7 +63,8 @@ dual_struct! {
         pub gpu_memory_reserve_mib: u64 = wire.gpu_memory_reserve_mib.unwrap_or(before.gpu_memory_reserve_mib),
     }
     shared {
-        /// Price of a GPU-hour by GPU model, in millionths of the currency.
+        /// Price of a GPU-hour by GPU model, in millionths of the currency. The keys `CPU-core` and `memory-GiB` hold
+        /// the hourly prices of reserved CPUs and memory, which are otherwise free.
         pub gpu_hour_price_micro: BTreeMap<String, u64>,
         /// Price of a GPU-hour for all other GPU models, in millionths of the currency.
         pub default_gpu_hour_price_micro: u64,
@@ -329,13 +330,20 @@ impl Policy {
             } else {
                 0
             },
-            gpu_memory_ceiling_mib: spec
-                .model
-                .as_ref()
+            gpu_memory_ceiling_mib: self
+                .lowest_gpu_memory_cap(spec)
                 .filter(|_| !spec.is_replacement())
-                .and_then(|model| self.gpu_memory_cap_mib(model)),
+                .map(|(cap_mib, _)| cap_mib),
             ..demand
         }
+    }
+
+    /// Returns the lowest per-device cap, in MiB, of a run's own and attached ML models, and the model that has it.
+    pub fn lowest_gpu_memory_cap<'a>(&self, spec: &'a WorkloadSpec) -> Option<(u64, &'a str)> {
+        let models = spec.model.iter().chain(&spec.accounting.attached_models);
+        models
+            .filter_map(|model| Some((self.gpu_memory_cap_mib(model)?, model.as_str())))
+            .min()
     }
 
     /// Returns an ML model's per-device GPU memory cap: the entry with its name, else the longest `prefix*` match.

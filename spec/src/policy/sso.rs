@@ -34,7 +34,8 @@ dual_struct! {
         pub token_life_ms: u64,
     }
     wire {
-        /// Group mappings. The matching entry with the highest role applies; the first one wins ties.
+        /// Group mappings. A user belongs to the tenant of each matching entry. The entry with the highest role gives
+        /// their home tenant; the first one wins ties.
         pub groups: Vec<GroupMapping> = stored.groups.iter().map(Into::into).collect(),
     }
     stored {
@@ -82,7 +83,7 @@ impl SsoOptions {
     }
 }
 
-const GROUP_ROLES: &str = "viewer, member, tenant-admin, platform-admin";
+const GROUP_ROLES: &str = "viewer, member, tenant-admin, platform-admin, auditor";
 
 dual_struct! {
     /// Tenant and role of the members of a group.
@@ -99,7 +100,7 @@ dual_struct! {
     wire {
         /// Tenant to which the group's members belong.
         pub tenant: String = stored.tenant.to_string(),
-        /// `viewer`, `member`, `tenant-admin` or `platform-admin`.
+        /// `viewer`, `member`, `tenant-admin`, `platform-admin` or `auditor`.
         pub role: String = stored.role.as_str().to_owned(),
     }
     stored {

@@ -63,9 +63,34 @@ pub struct OffPlatformRow {
     pub gpu_us: u64,
 }
 
+/// A resource other than GPUs that can have a price. Price lists and the ledger hold it like a GPU model, so price
+/// changes, discounts and the price history apply to it too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum HostResource {
+    Cpu,
+    Memory,
+}
+
+impl HostResource {
+    pub const ALL: [Self; 2] = [Self::Cpu, Self::Memory];
+
+    /// Returns the name that takes the place of a GPU model.
+    pub fn sku(self) -> &'static str {
+        match self {
+            Self::Cpu => "CPU-core",
+            Self::Memory => "memory-GiB",
+        }
+    }
+
+    pub fn from_sku(sku: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|resource| resource.sku() == sku)
+    }
+}
+
 /// One rank's allocation of a device share. A rank without devices gets a row too, so that its run is counted.
 ///
-/// A row can also hold the overhead of a provisioned node: see [`Self::is_node_overhead`].
+/// A row can also hold the overhead of a provisioned node: see [`Self::is_node_overhead`]. Or it can hold
+/// reserved CPUs or memory: see [`Self::host_resource`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LedgerRow {
     pub run: RunId,
@@ -108,13 +133,33 @@ impl LedgerRow {
         self.attempt == 0
     }
 
+    /// Returns what the row charges for, if that is not a GPU. Its share and price then refer to a core or a GiB.
+    pub fn host_resource(&self) -> Option<HostResource> {
+        HostResource::from_sku(self.device_model.as_deref()?)
+    }
+
+    /// Returns the milli-GPUs of the row, which are 0 for CPUs and memory.
+    pub fn gpu_milli(&self) -> u32 {
+        if self.host_resource().is_some() {
+            0
+        } else {
+            self.share_milli
+        }
+    }
+
     pub fn gpu_milli_us(&self) -> u128 {
+        gpu_milli_us(self.gpu_milli(), self.start_us, self.end_us)
+    }
+
+    /// Returns the unrounded cost as budgets count it: share, times microseconds, times price.
+    pub fn charge(&self) -> u128 {
         gpu_milli_us(self.share_milli, self.start_us, self.end_us)
+            .saturating_mul(self.price_per_gpu_hour_micro.into())
     }
 
     /// Returns the cost in millionths of the currency, rounded down.
     pub fn cost_micro(&self) -> u64 {
-        cost_micro(self.gpu_milli_us(), self.price_per_gpu_hour_micro)
+        self.cost_within_micro(self.start_us, self.end_us)
     }
 
     /// Returns the cost within a time window. Rounding remainders carry over to the next window, so days and months add

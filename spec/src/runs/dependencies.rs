@@ -6,7 +6,10 @@ use std::fmt;
 use std::str::FromStr;
 
 /// A run or an array: the unit that is submitted and can be depended on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
+#[serde(rename_all = "snake_case")]
 pub enum Submission {
     /// A run, which may be an element of an array.
     Run(RunId),

@@ -5,8 +5,8 @@
 
 use crate::dual::dual_struct;
 use crate::{
-    Dependency, DisconnectSpec, InvalidValue, LaunchOptions, OnDisconnect, PoolName, RankDemand,
-    TenantName, UserName, Warning, images, loader,
+    Accounting, Dependency, DisconnectSpec, InvalidValue, LaunchOptions, MemoryShare, OnDisconnect,
+    PoolName, RankDemand, TenantName, UserName, Warning, images, loader,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -97,7 +97,7 @@ dual_struct! {
         /// Whether the run never preempts other runs of its tenant. A priority class can impose this.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pub never_preempts: bool,
-        /// Maximum run time, measured from the start.
+        /// Maximum run time of each attempt, measured from its start.
         #[wire(default, skip_serializing_if = "Option::is_none")]
         pub time_limit_ms: Option<u64>,
         /// Maximum number of retries after the program fails.
@@ -164,11 +164,17 @@ dual_struct! {
         /// Whose limits and budgets the run counts towards. Set by the server.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub spender: Option<Spender> = None,
+        /// How the run is counted and charged. Set by admission.
+        #[serde(default, skip_serializing_if = "Accounting::is_default")]
+        pub accounting: Accounting = Accounting::default(),
     }
     shared {
         /// Options for launching the run on its nodes.
         #[serde(default, skip_serializing_if = "LaunchOptions::is_default")]
         pub launch: LaunchOptions,
+        /// Maximum run time of all attempts together.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub total_time_limit_ms: Option<u64>,
     }
 }
 
@@ -303,7 +309,7 @@ impl WorkloadSpec {
 
     /// Returns the feature level that all coordinators must support before this spec can be submitted.
     pub fn feature_level(&self) -> u32 {
-        let level = if self.spender.is_some() {
+        let level = if self.spender.is_some() || self.total_time_limit_ms.is_some() {
             crate::QUOTAS_LEVEL
         } else if self.precedes_nodes {
             crate::FIRST_NODE_LEVEL
@@ -319,13 +325,20 @@ impl WorkloadSpec {
     /// [`crate::Policy::demand`] for placement.
     pub fn demand(&self) -> RankDemand {
         let (devices, share_milli) = match self.gpu_share_milli {
-            Some(share) => (1, share),
+            Some(share) => (
+                1,
+                self.accounting.share.map_or(share, |range| range.min_milli),
+            ),
             None => (self.gpus.unwrap_or(0), crate::WHOLE_DEVICE_MILLI),
         };
         RankDemand {
             devices,
             share_milli,
             gpu_memory_mib: self.gpu_memory_mib,
+            memory_share: self.accounting.share.map(|range| MemoryShare {
+                max_milli: range.max_milli,
+                allows_smaller_gpus: self.is_replacement(),
+            }),
             gpu_memory_ceiling_mib: None,
             gpu_memory_reserve_mib: 0,
             gpu_model: self.gpu_model.clone(),
@@ -354,10 +367,13 @@ impl WorkloadSpec {
         }
     }
 
-    /// Returns the total demand of all ranks, in thousandths of a GPU.
+    /// Returns the total demand of all ranks, in thousandths of a GPU. If that depends on the GPU, returns the most.
     pub fn gpu_milli(&self) -> u64 {
-        self.demand()
-            .gpu_milli()
-            .saturating_mul(u64::from(self.nodes))
+        let rank_milli = match (self.gpu_share_milli, self.accounting.share) {
+            (Some(_), Some(range)) => u64::from(range.max_milli),
+            (Some(share), None) => u64::from(share),
+            (None, _) => u64::from(self.gpus.unwrap_or(0)) * u64::from(crate::WHOLE_DEVICE_MILLI),
+        };
+        rank_milli.saturating_mul(u64::from(self.nodes))
     }
 }

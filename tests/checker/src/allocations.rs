@@ -1,5 +1,6 @@
 //! Recomputes which GPUs, CPU and memory each run holds, from the ranks of active attempts.
 
+use crate::advance_reservations;
 use crate::quota_tree::QuotaTree;
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
@@ -33,6 +34,8 @@ pub struct Allocations<'a> {
     state: &'a State,
     by_node: BTreeMap<NodeName, Vec<Allocation>>,
     by_run: BTreeMap<RunId, RunUsage>,
+    /// The first and last time at which a further run would be placed.
+    starts_us: (u64, u64),
 }
 
 impl<'a> Allocations<'a> {
@@ -42,6 +45,7 @@ impl<'a> Allocations<'a> {
             state,
             by_node: BTreeMap::new(),
             by_run: BTreeMap::new(),
+            starts_us: (state.time_us(), state.time_us()),
         };
         for run in state.runs().values() {
             let Some(attempt) = run
@@ -113,6 +117,18 @@ impl<'a> Allocations<'a> {
             }
         }
         rest
+    }
+
+    pub fn for_starts_between(self, first_us: u64, last_us: u64) -> Self {
+        Self {
+            starts_us: (first_us, last_us),
+            ..self
+        }
+    }
+
+    /// Whether an advance reservation keeps the run off a device, or off the entire node if `device` is `None`.
+    pub fn is_closed_to(&self, run: &Run, node: &NodeName, device: Option<&DeviceId>) -> bool {
+        advance_reservations::is_closed(self.state, run, self.starts_us, node, device)
     }
 
     pub fn on_node(&self, node: &NodeName) -> &[Allocation] {

@@ -7,6 +7,7 @@ use crate::eligibility::check_quota;
 use crate::fit::RankRequest;
 use crate::preemptors::{PendingPreemptions, check_nominated_capacity};
 use crate::quota_tree::QuotaTree;
+use crate::usage_limits::Holdings;
 use crate::{Violation, ordering};
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
@@ -22,7 +23,8 @@ pub fn check(
     pending: &PendingPreemptions<'_>,
     violations: &mut Vec<Violation>,
 ) {
-    check_nominated_capacity(state, placed, pending, violations);
+    let holdings = Holdings::upper_bound(state, plan);
+    check_nominated_capacity(state, placed, pending, &holdings, violations);
     // Skip the check if the plan hit the placement limit, because it may leave runs for the next plan.
     if plan.placements.len() >= MAX_PLACEMENTS {
         return;
@@ -33,10 +35,12 @@ pub fn check(
         }
         let pool_count = pools_to_check(run, placed, pending);
         for (choice, pool) in run.spec.pools().enumerate().take(pool_count) {
-            if is_at_pipeline_limit(state, run, pool, &placed.allocations) {
+            if holdings.exceeded(run, pool).is_some()
+                || is_at_pipeline_limit(state, run, pool, &placed.allocations)
+            {
                 continue;
             }
-            ordering::check(state, run, (choice, pool), placed, violations);
+            ordering::check(state, plan, run, (choice, pool), placed, violations);
             if queued_shape_count(state, run, (choice, pool)) < MAX_BLOCKED_QUEUES {
                 let waiting = (state, plan, placed, pending);
                 let request = RankRequest::new(run, state.policy()).in_pool(pool);
@@ -107,7 +111,8 @@ fn has_same_shape(one: &Run, other: &Run) -> bool {
             b.gpu_memory_mib,
             &b.gpu_model,
         )
-        && a.time_limit_ms == b.time_limit_ms
+        && one.time_limit_ms() == other.time_limit_ms()
+        && a.accounting == b.accounting
         && (a.nodes, a.cpu_milli, a.memory_mib, a.preemptible, &a.model)
             == (b.nodes, b.cpu_milli, b.memory_mib, b.preemptible, &b.model)
         && a.image.is_some() == b.image.is_some()

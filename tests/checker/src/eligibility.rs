@@ -6,7 +6,7 @@ use crate::fit::RankRequest;
 use crate::quota_tree::{QuotaStatus, QuotaTree};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_spec::TenantName;
+use platform_spec::{PoolName, QUOTAS_LEVEL, TenantName};
 
 /// Checks a request against the quotas and returns whether it borrows. `granted` (allocated GPUs) is used for lending
 /// limits. `used`, which may also count runs waiting for a preemption, is used for guarantees and usage limits.
@@ -21,7 +21,7 @@ pub fn check_quota(
     let Some(pool) = request.pool() else {
         return Ok(false);
     };
-    let mut borrows = false;
+    let mut borrows = borrows_host_resources(state, run, pool);
     for model in request.dimensions(state) {
         let tree = QuotaTree::new(state.tenants(), pool, model);
         let used = |name: &TenantName| used(model, name);
@@ -37,6 +37,22 @@ pub fn check_quota(
         )?;
     }
     Ok(borrows)
+}
+
+/// Whether a run reserves CPUs or memory without a GPU, in a pool with quotas.
+pub fn borrows_host_resources(state: &State, run: &Run, pool: &PoolName) -> bool {
+    let request = RankRequest::new(run, state.policy());
+    let reserves_some =
+        request.cpu_milli() + request.node_memory_mib() > 0 || state.provisioning(pool).is_some();
+    let has_quotas = state
+        .tenants()
+        .values()
+        .any(|tenant| tenant.quotas.contains_key(pool) || tenant.model_quotas.contains_key(pool));
+    state.rules() >= QUOTAS_LEVEL
+        && request.devices() == 0
+        && run.spec.serving.is_none()
+        && reserves_some
+        && has_quotas
 }
 
 /// Returns a tenant's usage in milli-GPUs, optionally of one GPU model.

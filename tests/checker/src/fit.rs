@@ -11,6 +11,7 @@ use platform_spec::{NodeName, Policy, PoolName, WorkloadSpec};
 /// The resources that one rank requests.
 #[derive(Debug, Clone)]
 pub struct RankRequest<'a> {
+    run: &'a Run,
     spec: &'a WorkloadSpec,
     /// The target pool. Defaults to the run's first pool.
     pool: Option<&'a PoolName>,
@@ -25,13 +26,16 @@ pub struct RankRequest<'a> {
 impl<'a> RankRequest<'a> {
     pub fn new(run: &'a Run, policy: &Policy) -> Self {
         Self {
+            run,
             spec: &run.spec,
             pool: run.spec.pool.as_ref(),
             cap_mib: run
                 .spec
                 .model
-                .as_deref()
-                .and_then(|model| cap_mib(policy, model)),
+                .iter()
+                .chain(&run.spec.accounting.attached_models)
+                .filter_map(|model| cap_mib(policy, model))
+                .min(),
             driver_reserve_mib: match run.spec.gpu_share_milli {
                 Some(_) => policy.gpu_memory_reserve_mib,
                 None => 0,
@@ -101,9 +105,24 @@ impl<'a> RankRequest<'a> {
         }
     }
 
-    /// Returns the requested share of each device, in milli-GPUs.
+    /// Returns the share of each device that quotas must have room for, in milli-GPUs.
     pub fn share_milli(&self) -> u64 {
-        u64::from(self.spec.gpu_share_milli.unwrap_or(1000))
+        let counted = self.spec.accounting.share.map(|range| range.max_milli);
+        u64::from(counted.or(self.spec.gpu_share_milli).unwrap_or(1000))
+    }
+
+    /// Returns the share that the rank holds of `device`: the larger of its compute share and its memory share.
+    pub fn share_of(&self, device: &DeviceDescription) -> u64 {
+        let Some(range) = self.spec.accounting.share else {
+            return self.share_milli();
+        };
+        let limit = if self.spec.is_replacement() {
+            self.share_milli()
+        } else {
+            999
+        };
+        let of_memory = self.memory_mib(device) * 1000 / device.memory_mib.max(1);
+        of_memory.clamp(range.min_milli.into(), limit)
     }
 
     /// Returns the GPU memory that the rank needs on `device`, limited by the policy's cap for the run's ML model.
@@ -190,7 +209,9 @@ impl<'a> RankRequest<'a> {
         let (share, memory) = allocations.device_usage(node, &device.id);
         self.accepts(device)
             && !allocations.is_withheld(node, &device.id)
-            && share + self.share_milli() <= 1000
+            && !allocations.is_closed_to(self.run, node, Some(&device.id))
+            && self.share_of(device) <= self.share_milli()
+            && share + self.share_of(device) <= 1000
             && memory + self.memory_mib(device) <= self.allocatable_mib(device)
     }
 
@@ -199,6 +220,7 @@ impl<'a> RankRequest<'a> {
         let (cpu, memory) = allocations.node_usage(&node.description.name);
         let is_empty = allocations.on_node(&node.description.name).is_empty();
         (is_empty || node.provisioned.is_none())
+            && !allocations.is_closed_to(self.run, &node.description.name, None)
             && cpu + self.cpu_milli() <= node.description.cpu_milli
             && memory + self.node_memory_mib() <= node.description.memory_mib
     }
@@ -239,14 +261,14 @@ impl<'a> RankRequest<'a> {
             run: run.id,
             models: devices
                 .iter()
-                .map(|device| (device.model.clone(), self.share_milli()))
+                .map(|device| (device.model.clone(), self.share_of(device)))
                 .collect(),
             devices: devices
                 .into_iter()
                 .map(|device| {
                     (
                         device.id.clone(),
-                        self.share_milli(),
+                        self.share_of(device),
                         self.memory_mib(device),
                     )
                 })

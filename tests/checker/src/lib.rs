@@ -5,15 +5,19 @@
 //! preemptions are permitted, necessary and not premature, and no device idles while an eligible run waits. The code
 //! favours simplicity over speed and is quadratic in places.
 //!
+//! [`GuaranteeWatch`] checks what no single plan shows: that a run within its quota does start.
+//!
 //! Architecture invariant: from `coordinator_core` it uses only the stored types, plain accessors of `State` and the
 //! plan. It calls no decision logic of the planner or of admission; `tests/architecture` enforces this. It does not
 //! check the scheduling order between tenants or the choice of the cheapest victim, and it trusts the state's run
 //! estimates and budget spending.
 
+mod advance_reservations;
 mod allocations;
 mod completeness;
 mod eligibility;
 mod fit;
+mod guarantee;
 mod matching;
 mod ordering;
 mod placements;
@@ -23,8 +27,10 @@ mod quota_tree;
 mod reservations;
 mod time_sharing;
 mod topology;
+mod usage_limits;
 mod violation;
 
+pub use guarantee::GuaranteeWatch;
 pub use violation::Violation;
 
 use allocations::Allocations;
@@ -35,7 +41,7 @@ use preemptors::PendingPreemptions;
 
 /// Returns all violations in a plan made for `state` at `now_us`. A valid plan has none.
 pub fn check_plan(state: &State, plan: &Plan, now_us: u64) -> Vec<Violation> {
-    let before = Allocations::from_state(state);
+    let before = Allocations::from_state(state).for_starts_between(now_us, now_us);
     let pending = PendingPreemptions::from_state(state, &before, &|_| false);
     let mut violations = Vec::new();
     let placed = placements::check(state, &before, plan, &pending, &mut violations);
@@ -55,6 +61,7 @@ pub fn check_plan(state: &State, plan: &Plan, now_us: u64) -> Vec<Violation> {
         &mut violations,
     );
     reservations::check(state, plan, &placed.allocations, now_us, &mut violations);
+    usage_limits::check(state, plan, &mut violations);
     completeness::check(state, plan, &placed, &pending, &mut violations);
     violations
 }

@@ -3,13 +3,17 @@
 
 use crate::Violation;
 use crate::allocations::AppliedPlacements;
+use crate::eligibility::borrows_host_resources;
+use crate::usage_limits::is_ahead_by_share;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
+use coordinator_scheduler::Plan;
 use platform_spec::{PoolName, PoolOrder, WorkloadSpec};
 
 /// Checks that no run behind `run` in the queue was placed in the pool instead of it.
 pub fn check(
     state: &State,
+    plan: &Plan,
     run: &Run,
     (choice, pool): (usize, &PoolName),
     placed: &AppliedPlacements<'_>,
@@ -21,7 +25,9 @@ pub fn check(
             && run.tenant == other.tenant
             && placed.is_in(other, pool)
             && (choice < *other_choice
-                || choice == *other_choice && is_ahead_of(state, pool, run, other))
+                || choice == *other_choice && is_ahead_of(state, plan, pool, run, other))
+            && (!borrows_host_resources(state, run, pool)
+                || borrows_host_resources(state, other, pool))
             && requests_no_more(run, other);
         is_overtaken.then_some(other.id)
     });
@@ -30,7 +36,7 @@ pub fn check(
     }
 }
 
-fn is_ahead_of(state: &State, pool: &PoolName, run: &Run, other: &Run) -> bool {
+fn is_ahead_of(state: &State, plan: &Plan, pool: &PoolName, run: &Run, other: &Run) -> bool {
     let order = state
         .pools()
         .get(pool)
@@ -38,7 +44,7 @@ fn is_ahead_of(state: &State, pool: &PoolName, run: &Run, other: &Run) -> bool {
     run.spec.priority > other.spec.priority
         || (run.spec.priority == other.spec.priority
             && order == PoolOrder::Fifo
-            && run.id < other.id)
+            && is_ahead_by_share(state, plan, pool, run, other).unwrap_or(run.id < other.id))
 }
 
 /// Whether `run` could start wherever and whenever `other` can.
@@ -49,7 +55,7 @@ fn requests_no_more(run: &Run, other: &Run) -> bool {
         None => spec.gpus.unwrap_or(0),
     };
     // Compare time limits too: a shorter run may fit in before a reservation starts, where a longer run does not.
-    let ends_no_later = match (a.time_limit_ms, b.time_limit_ms) {
+    let ends_no_later = match (run.time_limit_ms(), other.time_limit_ms()) {
         (_, None) => true,
         (None, Some(_)) => false,
         (Some(a), Some(b)) => a <= b,
@@ -59,6 +65,7 @@ fn requests_no_more(run: &Run, other: &Run) -> bool {
         && (a.gpu_share_milli.is_some(), a.gpu_memory_mib)
             == (b.gpu_share_milli.is_some(), b.gpu_memory_mib)
         && a.gpu_share_milli <= b.gpu_share_milli
+        && a.accounting == b.accounting
         && gpus(a) <= gpus(b)
         && a.nodes <= b.nodes
         && a.cpu_milli.unwrap_or(0) <= b.cpu_milli.unwrap_or(0)

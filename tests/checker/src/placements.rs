@@ -32,7 +32,9 @@ pub fn check<'a>(
     violations: &mut Vec<Violation>,
 ) -> AppliedPlacements<'a> {
     // Without reservations or pending preemptions, the planner could have chosen any free capacity.
-    let is_unconstrained = plan.reservations.is_empty() && pending.preemptors.is_empty();
+    let is_unconstrained = plan.reservations.is_empty()
+        && state.advance_reservations().is_empty()
+        && pending.preemptors.is_empty();
     let mut placed = AppliedPlacements {
         allocations: before.clone(),
         runs: BTreeMap::new(),
@@ -40,7 +42,8 @@ pub fn check<'a>(
     };
     for placement in &plan.placements {
         let run = state.runs().get(&placement.run);
-        let Some(run) = run.filter(|run| run.phase == RunPhase::Queued) else {
+        let Some(run) = run.filter(|run| run.phase == RunPhase::Queued && run.hold.is_none())
+        else {
             violations.push(Violation::NotQueued { run: placement.run });
             continue;
         };
@@ -210,7 +213,7 @@ fn check_ranks(
                 violations.push(Violation::DeviceOvercommitted {
                     run: run.id,
                     device: device.id.clone(),
-                    share_milli: share + request.share_milli(),
+                    share_milli: share + request.share_of(device),
                     memory_mib: memory.saturating_add(request.memory_mib(device)),
                     allocatable_mib: request.allocatable_mib(device),
                 });

@@ -1,8 +1,9 @@
 //! Checks that each preemption is permitted, necessary and respects the minimum run time.
 
+use crate::advance_reservations;
 use crate::allocations::Allocations;
 use crate::completeness::nodes_reserved_for_others;
-use crate::eligibility::check_quota;
+use crate::eligibility::{borrows_host_resources, check_quota};
 use crate::fit::RankRequest;
 use crate::matching::NodeMatching;
 use crate::preemptors::PendingPreemptions;
@@ -80,6 +81,12 @@ pub fn check(
             }),
         }
     }
+
+    // A preemptor needs a place that is still open to it when its victims have exited.
+    let allocations = &allocations.clone().for_starts_between(
+        now_us,
+        now_us.saturating_add(advance_reservations::GRACE_US),
+    );
     for position in 0..groups.len() {
         let preemptor = groups[position].preemptor;
         // It is enough if the victims are a valid choice for one of the GPU models that the preemptor accepts.
@@ -210,7 +217,9 @@ fn check_well_formed<'a>(
         });
         return None;
     }
-    if !victim.spec.preemptible {
+    if !victim.spec.preemptible
+        || advance_reservations::is_protected(state, victim, preemptor, now_us)
+    {
         violations.push(Violation::Unpreemptible { run: victim.id });
     }
     let placed_us = victim
@@ -320,6 +329,20 @@ fn permission_error<'a>(
     let by_level = time_sharing::compare_across(state, preemptor, victim, now_us);
     let mut reason = None;
     for request in RankRequest::variants(state, preemptor) {
+        if borrows_host_resources(state, victim, pool)
+            && request.devices() > 0
+            && check_quota(
+                state,
+                preemptor,
+                &request,
+                &rest,
+                &with_preemptors,
+                &staying,
+            ) == Ok(false)
+        {
+            return None;
+        }
+
         let dimensions = request.dimensions(state);
         let victim_milli = allocations.run_milli(victim.id);
         let is_fair_share = dimensions.iter().all(|by| {

@@ -9,6 +9,7 @@ use crate::eligibility::check_quota;
 use crate::fit::RankRequest;
 use crate::matching::NodeMatching;
 use crate::quota_tree::QuotaTree;
+use crate::usage_limits::Holdings;
 use coordinator_admission::DeviceDescription;
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
@@ -107,10 +108,17 @@ pub fn check_nominated_capacity(
     state: &State,
     placed: &AppliedPlacements<'_>,
     pending: &PendingPreemptions<'_>,
+    holdings: &Holdings<'_>,
     violations: &mut Vec<Violation>,
 ) {
     let before = placed.with_preemptors_only(state);
-    let waiting = waiting(state, placed, &before, pending);
+    let mut waiting = waiting(state, placed, &before, pending);
+    waiting.retain(|PendingPreemptor { run, .. }| {
+        run.spec
+            .pool
+            .as_ref()
+            .is_some_and(|pool| holdings.exceeded(run, pool).is_none())
+    });
     let matched = match_to_nodes(state, &before, waiting.iter().collect());
     let still_matched = self::match_to_nodes(state, &placed.allocations, matched.clone());
     let mut layouts = MAX_LAYOUTS;

@@ -166,7 +166,7 @@ fn check_backfill(
                         .iter()
                         .filter(|device| reserved.devices.contains(&device.id))
                         .any(|device| {
-                            other_request.share_milli() + request.share_milli() > 1000
+                            other_request.share_of(device) + request.share_of(device) > 1000
                                 || other_request.memory_mib(device) + request.memory_mib(device)
                                     > request.allocatable_mib(device)
                         })
@@ -191,8 +191,7 @@ fn devices<'n>(node: &'n Node, rank: &RankPlacement) -> Vec<&'n DeviceDescriptio
 }
 
 fn limit_us(run: &Run) -> Option<u64> {
-    run.spec
-        .time_limit_ms
+    run.time_limit_ms()
         .map(|limit_ms| limit_ms.saturating_mul(1000))
 }
 

@@ -5,6 +5,11 @@ use platform_spec::{DeviceId, NodeName, PoolName, RunId, TenantName};
 /// A scheduling rule that a plan violates. GPU amounts are in milli-GPUs, memory in MiB.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Violation {
+    /// A run within its quota has waited beyond the bound, although no guaranteed run keeps it off these nodes.
+    GuaranteeMissed {
+        run: RunId,
+        nodes: Vec<NodeName>,
+    },
     /// A placement mixes GPU models in a pool with per-model quotas.
     MixedModels {
         run: RunId,
@@ -16,6 +21,11 @@ pub enum Violation {
     /// A placed run is blocked by a retry back-off or an exhausted budget.
     Blocked {
         run: RunId,
+    },
+    /// A run is placed, preempts or reserves although it would exceed a usage limit.
+    OverUsageLimit {
+        run: RunId,
+        limit: &'static str,
     },
     PlacedTwice {
         run: RunId,

@@ -65,6 +65,8 @@ pub enum Defect {
     TombstoneKept,
     /// The cluster stays on the rules of feature level 21, under which a replacement replica is a new batch run.
     ReplicasAsBatchRuns,
+    /// The cluster stays on the rules of feature level 22, under which a quota counts only compute shares.
+    QuotaOfComputeOnly,
     /// The leader notifies nobody of a lasting outage.
     OutageNotNotified,
 }

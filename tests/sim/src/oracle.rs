@@ -56,6 +56,7 @@ pub struct Oracle {
     digests: BTreeMap<u64, [u8; 32]>,
     pub guardrails: Guardrails,
     pub recovery: Recovery,
+    pub guarantee: platform_checker::GuaranteeWatch,
     /// Usage per tenant up to `counted_us`, in milli-GPU microseconds.
     held: BTreeMap<TenantName, u128>,
     holding_milli: BTreeMap<TenantName, u64>,

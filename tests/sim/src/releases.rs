@@ -111,17 +111,20 @@ impl Releases {
             target.reached.max(release.spec.replicas)
         };
 
-        let is_draining = |run: &Run| {
+        let is_leaving = |run: &Run| {
             run.live_ranks().any(|rank| {
                 matches!(
                     state.nodes()[&rank.node].condition,
                     NodeCondition::Draining { .. }
                 )
-            })
+            }) || run
+                .last_pool()
+                .and_then(|pool| state.replica_move(pool))
+                .is_some_and(|active| active.replicas.contains_key(&run.id))
         };
         let staying = replicas(state, release)
             .filter(|other| other.cancelled.is_none() && Some(other.id) >= release.restart_before)
-            .filter(|other| !is_draining(other) && competes(other));
+            .filter(|other| !is_leaving(other) && competes(other));
         staying.count() <= entitled as usize
     }
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 const MAX_SEEDS_PER_DEFECT: u64 = 100;
 /// All invariants except I8 (metric points), which needs the tracking store.
-const CHECKED_INVARIANTS: [&str; 14] = [
-    "I1", "I2", "I3", "I4", "I5", "I6", "I7", "I9", "I10", "I11", "I12", "I13", "I14", "I15",
+const CHECKED_INVARIANTS: [&str; 15] = [
+    "I1", "I2", "I3", "I4", "I5", "I6", "I7", "I9", "I10", "I11", "I12", "I13", "I14", "I15", "I16",
 ];
 /// I15 would also hold if the platform rejected the commands that put it to the test.
 const EXPECTED_EVENTS: [&str; 15] = [

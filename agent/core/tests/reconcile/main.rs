@@ -2,6 +2,7 @@
 
 mod eviction;
 mod properties;
+mod time_limits;
 
 use agent_core::{
     Action, Assignment, Core, DesiredState, End, Exit, Intent, Key, Lease, Now, Observation,

@@ -20,6 +20,7 @@ const ASSIGNMENT: &str = "assignment.json";
 const STOP: &str = "stop.json";
 const HOST_SIGTERM: &str = "host-sigterm";
 const WARNED: &str = "warned";
+const TIME_LIMIT: &str = "time-limit.json";
 const NOTICE: &str = "notice";
 /// Marks an attempt that the coordinator no longer needs. Its folder stays until journals and log are uploaded.
 pub const RETIRED: &str = "retired";
@@ -77,6 +78,18 @@ pub fn record_warning(attempt: &Attempt) -> io::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
         Err(error) => Err(error),
     }
+}
+
+/// Saves a changed time limit for the next agent. The assignment's file stays as it is, because its modification time
+/// says when the attempt arrived.
+pub fn record_time_limit(attempt: &Attempt, limit_ms: u64, warns_again: bool) -> io::Result<()> {
+    state::save(attempt, TIME_LIMIT, &limit_ms)?;
+
+    let warned = attempt.folder.join(WARNED);
+    if warns_again && warned.exists() {
+        fs::remove_file(warned)?;
+    }
+    Ok(())
 }
 
 /// Appends a notice to the log, unless it repeats the previous notice, as happens after an agent restart.
@@ -163,6 +176,9 @@ pub fn find(attempts: &Path, boot_id: &str) -> io::Result<RecoveredAttempts> {
         };
         let container = !assignment.workload.image.is_empty();
         let mut attempt = Attempt { assignment, folder };
+        if let Some(limit_ms) = state::load(&attempt, TIME_LIMIT) {
+            attempt.assignment.workload.time_limit_ms = limit_ms;
+        }
         let is_gone = boot != boot_id && !has_ended(&attempt.folder);
         let mut at = agent_host::clock::now();
         if is_gone {
@@ -319,6 +335,20 @@ mod tests {
         fs::write(folder.join(ASSIGNMENT), newer).unwrap();
         let error = find(root.path(), "b").unwrap_err().to_string();
         assert!(error.contains("newer agent"), "{error}");
+    }
+
+    #[test]
+    fn next_agent_finds_a_changed_time_limit_and_warns_again() {
+        let root = tempfile::tempdir().unwrap();
+        let folder = root.path().join("run-17-1-0");
+        fs::create_dir(&folder).unwrap();
+        fs::write(folder.join(ASSIGNMENT), GOLDEN).unwrap();
+        let recover = || find(root.path(), "b").unwrap().adoptable.remove(0);
+
+        assert!(record_warning(&recover()).unwrap());
+        record_time_limit(&recover(), 9000, true).unwrap();
+        assert_eq!(recover().assignment.workload.time_limit_ms, 9000);
+        assert!(record_warning(&recover()).unwrap());
     }
 
     #[test]

@@ -282,6 +282,7 @@ async fn coordinator(socket: &Path) -> Result<String> {
         }],
     };
     let whoami = Whoami {
+        memberships: Vec::new(),
         user: "ana".to_owned(),
         tenant: "research".to_owned(),
         role: "member".to_owned(),

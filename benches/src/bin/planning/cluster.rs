@@ -2,6 +2,7 @@
 //! teams take turns to submit a mix of fractional, single-GPU, two-GPU, full-node and four-node runs.
 
 use anyhow::Context as _;
+use coordinator_admission::quotas::UsageLimits;
 use coordinator_core::commands::{self, Command, Entry, QuotaChange, RankReport};
 use coordinator_core::runs::{EndKind, RankEnd};
 use coordinator_core::state::{Event, State};
@@ -20,16 +21,20 @@ pub struct Cluster {
     pub base_spec: WorkloadSpec,
     /// Time limits to assign to runs in turn, or empty for none. A team's identical runs get the same limit.
     pub limits_ms: &'static [u64],
+    /// Number of people in each team, who submit in turn.
+    users_per_team: usize,
     now_us: u64,
 }
 
 impl Cluster {
-    pub fn new(nodes: usize) -> anyhow::Result<Self> {
+    /// With more than 0 `users`, every team has a per-user limit and fair share among its users.
+    pub fn new(nodes: usize, users: usize) -> anyhow::Result<Self> {
         let mut cluster = Self {
             state: State::default(),
             planner: Planner::default(),
             base_spec: spec()?,
             limits_ms: &[],
+            users_per_team: users.div_ceil(TEAMS),
             now_us: 1,
         };
         for number in 0..nodes {
@@ -45,6 +50,7 @@ impl Cluster {
         for team in 0..TEAMS {
             let department = format!("department-{}", team % DEPARTMENTS);
             cluster.tenant(&format!("team-{team}"), Some(&department), per_team)?;
+            cluster.limit_users(&format!("team-{team}"), per_team)?;
         }
         let mut policy = cluster.state.policy().clone();
         policy
@@ -99,6 +105,23 @@ impl Cluster {
         Ok(())
     }
 
+    /// Limits each person to twice an equal share of the quota, but to no less than the largest run.
+    fn limit_users(&mut self, team: &str, quota_milli: u64) -> anyhow::Result<()> {
+        let Some(share_milli) = quota_milli.checked_div(self.users_per_team as u64) else {
+            return Ok(());
+        };
+        self.apply(Command::SetUsageLimits(commands::SetUsageLimits {
+            tenant: TenantName::new(team)?,
+            pool: PoolName::default_pool(),
+            limits: UsageLimits {
+                per_user_gpu_milli: Some((2 * share_milli).max(32_000)),
+                user_fair_share: true,
+                ..UsageLimits::default()
+            },
+        }))?;
+        Ok(())
+    }
+
     /// Submits a run. `number` selects its GPU request from a repeating mix.
     pub fn submit(&mut self, number: usize) -> anyhow::Result<()> {
         let (gpus, share, ranks) = match number % 16 {
@@ -119,18 +142,30 @@ impl Cluster {
             ..self.base_spec.clone()
         };
         let tenant = TenantName::new(&format!("team-{}", number % TEAMS))?;
-        self.submit_spec(workload, tenant)?;
+        match number.checked_rem(TEAMS * self.users_per_team) {
+            Some(user) => self.submit_as(workload, tenant, &format!("user-{user}"))?,
+            None => self.submit_spec(workload, tenant)?,
+        };
         Ok(())
     }
 
     pub fn submit_spec(&mut self, spec: WorkloadSpec, tenant: TenantName) -> anyhow::Result<RunId> {
+        self.submit_as(spec, tenant, "bench")
+    }
+
+    fn submit_as(
+        &mut self,
+        spec: WorkloadSpec,
+        tenant: TenantName,
+        user: &str,
+    ) -> anyhow::Result<RunId> {
         let events = self.apply(Command::Submit(commands::Submit {
             spec: Box::new(WorkloadSpec {
                 tenant: Some(tenant.clone()),
                 ..spec
             }),
             tenant,
-            user: UserName::new("bench")?,
+            user: UserName::new(user)?,
             role: None,
         }))?;
         match events.first() {

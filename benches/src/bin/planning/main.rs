@@ -4,6 +4,7 @@
 //!
 //! - `planning [NODES...]` runs the given sizes.
 //! - `planning reservations NODES` measures only planning with reservations.
+//! - `planning users NODES` measures the same with 5,000 users, per-user limits and fair share among users.
 //! - `planning count NODES` only fills the cluster and prints the number of decisions, for instruction counting.
 
 mod cluster;
@@ -23,6 +24,7 @@ const SIZES: [usize; 3] = [1_000, 10_000, 50_000];
 /// Runs per node needed to fill the cluster, with some margin.
 const FILLING_PER_NODE: usize = 6;
 const WAITING_PER_NODE: usize = 10;
+const USERS: usize = 5_000;
 /// Number of 8-GPU nodes that the benchmark's large multi-node run requests.
 const GANG_NODES: u32 = 512;
 /// Time limits for the reservation benchmark: 1, 4, 12 and 24 hours.
@@ -40,12 +42,19 @@ fn main() -> anyhow::Result<()> {
     if let [only, nodes] = arguments.as_slice()
         && only == "reservations"
     {
-        return reservations(nodes.parse()?);
+        return reservations(nodes.parse()?, 0);
+    }
+    if let [mode, nodes] = arguments.as_slice()
+        && mode == "users"
+    {
+        let nodes = nodes.parse()?;
+        measure(nodes, USERS)?;
+        return reservations(nodes, USERS);
     }
     if let [nodes] = arguments.as_slice() {
         let nodes = nodes.parse()?;
-        measure(nodes)?;
-        return reservations(nodes);
+        measure(nodes, 0)?;
+        return reservations(nodes, 0);
     }
     let sizes = if arguments.is_empty() {
         SIZES.map(|nodes| nodes.to_string()).to_vec()
@@ -66,7 +75,7 @@ fn main() -> anyhow::Result<()> {
 }
 
 fn count_decisions(nodes: usize) -> anyhow::Result<()> {
-    let mut cluster = Cluster::new(nodes)?;
+    let mut cluster = Cluster::new(nodes, 0)?;
     for number in 0..nodes * FILLING_PER_NODE {
         cluster.submit(number)?;
     }
@@ -84,9 +93,9 @@ fn count_decisions(nodes: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn measure(nodes: usize) -> anyhow::Result<()> {
+fn measure(nodes: usize, users: usize) -> anyhow::Result<()> {
     let before = resident_bytes()?;
-    let mut cluster = Cluster::new(nodes)?;
+    let mut cluster = Cluster::new(nodes, users)?;
     let with_nodes = resident_bytes()?;
     large_gang(&mut cluster, nodes)?;
     unschedulable_run(&cluster, nodes)?;
@@ -126,6 +135,7 @@ fn measure(nodes: usize) -> anyhow::Result<()> {
         json!({
             "nodes": nodes,
             "tenants": TEAMS + DEPARTMENTS,
+            "limited_users": users,
             "decisions": decisions,
             "with_apply_per_second": decisions as f64 / (planned + applied).as_secs_f64(),
         }),
@@ -152,8 +162,8 @@ fn measure(nodes: usize) -> anyhow::Result<()> {
 
 /// Measures replanning when a run ends on a full cluster. All queued runs have waited long enough to get a reservation,
 /// and all active runs have time limits.
-fn reservations(nodes: usize) -> anyhow::Result<()> {
-    let mut cluster = Cluster::new(nodes)?;
+fn reservations(nodes: usize, users: usize) -> anyhow::Result<()> {
+    let mut cluster = Cluster::new(nodes, users)?;
     cluster.limits_ms = &TIME_LIMITS_MS;
     for number in 0..nodes * (FILLING_PER_NODE + WAITING_PER_NODE) {
         cluster.submit(number)?;

@@ -9,7 +9,7 @@ use cli_output::failure::{Failure, Outcome, exit, on_path};
 use cli_output::{Printer, terminal};
 use platform_proto::http::{
     InvitationAnswer, LoginProgress, SSO_CLI_TOKEN_PREFIX, SignOnOffer, TokenCreated, TokenView,
-    Whoami,
+    Whoami, credential_in, split_credential,
 };
 use serde_json::json;
 use std::io::IsTerminal as _;
@@ -54,6 +54,9 @@ pub struct Login {
     /// Use single sign-on with a code that you confirm on any device [default without a display]
     #[arg(long, conflicts_with = "link")]
     pub device: bool,
+    /// Tenant in which later commands act, if you belong to several [default: your home tenant]
+    #[arg(long, value_name = "TENANT", conflicts_with = "link")]
+    pub tenant: Option<String>,
 }
 
 pub async fn whoami(client: &Client, printer: &Printer) -> Outcome {
@@ -81,12 +84,19 @@ pub async fn login(global: &Global, printer: &Printer, args: Login) -> Outcome {
         }
         None => saved.as_ref().and_then(|file| file.authority.clone()),
     };
+    let in_tenant = |token: &str| match &args.tenant {
+        Some(tenant) => credential_in(token, tenant),
+        None => token.to_owned(),
+    };
+
     // A token survives a restore and a rotation of the CA, and the user may have no other copy of it.
     let would_prompt =
         global.token.is_none() && !args.browser && !args.device && std::io::stdin().is_terminal();
-    if let Some(file) = saved.filter(|file| would_prompt && file.authority != endpoint.ca_pem) {
+    if let Some(file) = saved
+        .filter(|file| would_prompt && (file.authority != endpoint.ca_pem || args.tenant.is_some()))
+    {
         let with_saved_token = Endpoint {
-            token: file.token,
+            token: in_tenant(&file.token),
             ..endpoint.clone()
         };
         match verify_and_save(printer, with_saved_token).await {
@@ -95,7 +105,7 @@ pub async fn login(global: &Global, printer: &Printer, args: Login) -> Outcome {
         }
     }
     let token = get_token(global, printer, &args, &Client::new(endpoint.clone())?).await?;
-    endpoint.token = config::endpoint(Some(&url), Some(token.trim()), None)?.token;
+    endpoint.token = config::endpoint(Some(&url), Some(&in_tenant(token.trim())), None)?.token;
     verify_and_save(printer, endpoint).await
 }
 
@@ -161,7 +171,7 @@ async fn accept_invitation(
 
 async fn verify_and_save(printer: &Printer, endpoint: Endpoint) -> Outcome {
     let client = Client::new(endpoint.clone())?;
-    let whoami = match client.post("/v1/login", &json!({})).await {
+    let whoami: Whoami = match client.post("/v1/login", &json!({})).await {
         // Older coordinators lack `/v1/login`, so check the token with `/v1/whoami`.
         Err(Failure {
             exit: exit::NOT_FOUND,
@@ -179,7 +189,11 @@ async fn verify_and_save(printer: &Printer, endpoint: Endpoint) -> Outcome {
     )?;
     printer.result(&whoami, |_| cli_views::whoami(&whoami, &endpoint.url))?;
     printer.note(&format!("credentials saved in {}", path.display()));
-    printer.note("to train and deploy a first model, run: platform start");
+    if whoami.role == "auditor" {
+        printer.note("to see the costs of all tenants, run: platform cost --by tenant");
+    } else {
+        printer.note("to train and deploy a first model, run: platform start");
+    }
     Ok(exit::DONE)
 }
 
@@ -208,7 +222,9 @@ pub async fn logout(printer: &Printer) -> Outcome {
 }
 
 async fn revoke_saved_token(file: ClientFile) -> Result<TokenView, Failure> {
-    let client = Client::new(config::endpoint(None, None, Some(file))?)?;
+    // The person may have left the tenant that they chose at login.
+    let token = split_credential(&file.token).0.to_owned();
+    let client = Client::new(config::endpoint(None, Some(&token), Some(file))?)?;
     let whoami: Whoami = client.get("/v1/whoami").await?;
     client
         .delete(&format!("/v1/tokens/{}", escape(&whoami.token)))

@@ -47,6 +47,9 @@ Examples:
   # for a service that calls your model
   platform tokens create --user shop --role viewer --ttl 365d
 
+  # for a CI job or a coding agent
+  platform tokens create --user ci --budget 50 --max-gpus 2
+
   # for a colleague, as an administrator
   platform tokens create --user ada --tenant nlp")]
 pub struct Create {
@@ -57,11 +60,17 @@ pub struct Create {
     #[arg(long, value_name = "TENANT")]
     tenant: Option<String>,
     /// Role of the token
-    #[arg(long, value_name = "ROLE", default_value = "member", value_parser = ["viewer", "member", "tenant-admin", "platform-admin", "agent", "gateway", "provisioner"])]
+    #[arg(long, value_name = "ROLE", default_value = "member", value_parser = ["viewer", "member", "tenant-admin", "platform-admin", "auditor", "agent", "gateway", "provisioner"])]
     role: String,
     /// Lifetime [default: 90d]
     #[arg(long = "ttl", value_name = "TIME", value_parser = parse::duration_ms)]
     ttl_ms: Option<u64>,
+    /// Total that its runs may cost, in the policy's currency; they are stopped once it is spent
+    #[arg(long = "budget", value_name = "MONEY", value_parser = parse::money_micro)]
+    budget_micro: Option<u64>,
+    /// Most GPUs that its runs may hold at once; further runs wait
+    #[arg(long = "max-gpus", value_name = "N", value_parser = parse::gpus_milli)]
+    max_gpu_milli: Option<u64>,
 }
 
 /// Runs a `platform tokens` subcommand.
@@ -103,6 +112,8 @@ async fn create(client: &Client, printer: &Printer, args: Create) -> Outcome {
         tenant,
         role: args.role,
         ttl_ms: args.ttl_ms,
+        budget_micro: args.budget_micro,
+        max_gpu_milli: args.max_gpu_milli,
     };
     let created: TokenCreated = client.post("/v1/tokens", &request).await?;
     let token = &created.token;
@@ -112,6 +123,16 @@ async fn create(client: &Client, printer: &Printer, args: Create) -> Outcome {
     ));
     printer.result(&created, |_| created.secret.clone())?;
     printer.note(&validity(token));
+
+    if let Some(budget) = &token.budget {
+        let amount = amounts::money(budget.amount_micro, &budget.currency);
+        printer.note(&format!(
+            "its runs are stopped once they have cost {amount}"
+        ));
+    }
+    if let Some(milli) = token.max_gpu_milli {
+        printer.note(&format!("GPU limit: {} at once", amounts::milli(milli)));
+    }
     Ok(exit::DONE)
 }
 

@@ -4,5 +4,7 @@ pub mod nodes;
 pub mod policy;
 pub mod pools;
 pub mod quotas;
+pub mod reservations;
+pub mod settings;
 pub mod tenants;
 pub mod volumes;

@@ -41,13 +41,14 @@ Examples:
     },
     /// Update a pool; omitted settings stay unchanged
     #[command(
-        group = clap::ArgGroup::new("settings").args(["description", "order", "age_bound_ms", "on", "shape", "max_nodes", "node_cpu_milli", "node_memory_mib", "idle_timeout_ms"]).required(true).multiple(true),
+        group = clap::ArgGroup::new("settings").args(["description", "order", "age_bound_ms", "max_time_limit", "on", "shape", "max_nodes", "node_cpu_milli", "node_memory_mib", "idle_timeout_ms"]).required(true).multiple(true),
         override_usage = "platform pools set <OPTIONS> <POOL>",
         after_help = "\
 Examples:
   platform pools set a100 --description \"eight nodes in hall 2\"
   platform pools set a100 --order shortest-predicted --age-bound 12h
   platform pools set a100 --order fifo
+  platform pools set a100 --max-time-limit 2d
   platform pools set hpc --max-nodes 40 --idle-timeout 5m"
     )]
     Set {
@@ -72,6 +73,9 @@ pub struct Settings {
     /// Waiting time after which a run moves to the front, regardless of --order [default: 1d]
     #[arg(long = "age-bound", value_name = "TIME", value_parser = parse::duration_ms)]
     pub age_bound_ms: Option<u64>,
+    /// Longest --time-limit of a run, and the limit of runs that set none: 2d, or off
+    #[arg(long, value_name = "TIME", value_parser = parse::optional_duration)]
+    pub max_time_limit: Option<parse::OptionalDuration>,
     /// Run the pool's nodes as jobs on this host: kubernetes, slurm or scripts
     #[arg(long, value_name = "HOST", value_parser = parse_host, help_heading = HOST_HEADING)]
     pub on: Option<HostKind>,
@@ -203,6 +207,7 @@ async fn put(
         description: settings.description,
         order: settings.order,
         age_bound_ms: settings.age_bound_ms,
+        max_time_limit_ms: settings.max_time_limit.map(|max| max.ms().unwrap_or(0)),
         must_exist,
         provisioning: (provisioning != ProvisioningRequest::default()).then_some(provisioning),
     };

@@ -4,7 +4,9 @@ use clap::{Args, Subcommand};
 use cli_client::Client;
 use cli_output::Printer;
 use cli_output::failure::{Failure, Outcome, exit, not_text, on_path};
-use platform_proto::http::{ApplySettingsRequest, MAX_SETTINGS_FILE_BYTES, SettingsFile, SettingsReport};
+use platform_proto::http::{
+    ApplySettingsRequest, MAX_SETTINGS_FILE_BYTES, SettingsFile, SettingsReport,
+};
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -81,7 +83,9 @@ async fn apply(client: &Client, printer: &Printer, args: ApplyArgs) -> Outcome {
     for warning in &report.warnings {
         printer.note(&format!("{} {warning}", printer.err.yellow("warning:")));
     }
-    printer.finish(&report, |paint| cli_views::settings_report(&report, args.prune, paint))
+    printer.finish(&report, |paint| {
+        cli_views::settings_report(&report, args.prune, paint)
+    })
 }
 
 fn confirm(printer: &Printer, preview: &SettingsReport, prune: bool) -> Result<(), Failure> {
@@ -98,7 +102,11 @@ fn confirm(printer: &Printer, preview: &SettingsReport, prune: bool) -> Result<(
     Ok(())
 }
 
-async fn send(client: &Client, source: &str, request: &ApplySettingsRequest) -> Result<SettingsReport, Failure> {
+async fn send(
+    client: &Client,
+    source: &str,
+    request: &ApplySettingsRequest,
+) -> Result<SettingsReport, Failure> {
     client.put(PATH, request).await.map_err(|mut failure| {
         if matches!(failure.exit, exit::USAGE | exit::REFUSED) {
             failure.body.message = format!("{source}: {}", failure.body.message);
@@ -119,14 +127,22 @@ fn read(path: &Path) -> Result<(String, String), Failure> {
     let (source, input): (String, Box<dyn Read>) = if path == Path::new("-") {
         ("standard input".to_owned(), Box::new(std::io::stdin()))
     } else {
-        (path.display().to_string(), Box::new(File::open(path).map_err(on_path("read", path))?))
+        (
+            path.display().to_string(),
+            Box::new(File::open(path).map_err(on_path("read", path))?),
+        )
     };
 
     let mut bytes = Vec::new();
-    input.take(MAX_SETTINGS_FILE_BYTES as u64 + 1).read_to_end(&mut bytes).map_err(on_path("read", path))?;
+    input
+        .take(MAX_SETTINGS_FILE_BYTES as u64 + 1)
+        .read_to_end(&mut bytes)
+        .map_err(on_path("read", path))?;
     if bytes.len() > MAX_SETTINGS_FILE_BYTES {
-        return Err(Failure::usage(format!("{source} is too large for a settings file"))
-            .allowed(format!("up to {} MiB", MAX_SETTINGS_FILE_BYTES >> 20)));
+        return Err(
+            Failure::usage(format!("{source} is too large for a settings file"))
+                .allowed(format!("up to {} MiB", MAX_SETTINGS_FILE_BYTES >> 20)),
+        );
     }
 
     let text = platform_portable::text::decode(&bytes).map_err(not_text(&source))?;

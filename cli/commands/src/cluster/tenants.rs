@@ -30,18 +30,19 @@ pub enum Tenants {
         #[arg(long, value_name = "N")]
         weight: Option<u32>,
     },
-    /// Change a tenant's parent or weight
+    /// Change a tenant's parent, weight or reserved cost tags
     #[command(after_help = "\
 Examples:
   platform tenants set nlp --parent research
   platform tenants set nlp --weight 3 --dry-run
+  platform tenants set nlp --owns team=nlp --owns project=search
   platform tenants set nlp --top")]
     Set {
         /// Tenant
         #[arg(value_name = "TENANT")]
         tenant: String,
         /// Parent tenant
-        #[arg(long, value_name = "TENANT", required_unless_present_any = ["top", "weight"])]
+        #[arg(long, value_name = "TENANT", required_unless_present_any = ["top", "weight", "owns", "no_owns"])]
         parent: Option<String>,
         /// Make it a top-level tenant
         #[arg(long, conflicts_with = "parent")]
@@ -49,6 +50,12 @@ Examples:
         /// Share of unguaranteed capacity, relative to sibling tenants
         #[arg(long, value_name = "N")]
         weight: Option<u32>,
+        /// Reserve a cost tag for this tenant and those below it; repeatable
+        #[arg(long, value_name = "KEY=VALUE", value_parser = tag_text)]
+        owns: Vec<String>,
+        /// Release a reserved cost tag; repeatable
+        #[arg(long, value_name = "KEY=VALUE", value_parser = tag_text)]
+        no_owns: Vec<String>,
         /// Show the effect without applying it
         #[arg(long)]
         dry_run: bool,
@@ -86,6 +93,11 @@ Example:
     },
 }
 
+fn tag_text(text: &str) -> Result<String, Failure> {
+    let (key, value) = cli_client::parse::tag(text)?;
+    Ok(format!("{key}={value}"))
+}
+
 /// Runs a `platform tenants` subcommand.
 pub async fn run(client: &Client, printer: &Printer, command: Tenants) -> Outcome {
     match command {
@@ -108,9 +120,13 @@ pub async fn run(client: &Client, printer: &Printer, command: Tenants) -> Outcom
             parent,
             top,
             weight,
+            owns,
+            no_owns,
             dry_run,
         } => {
             let change = TenantChange {
+                add_owned_tags: owns,
+                remove_owned_tags: no_owns,
                 parent,
                 top,
                 weight,

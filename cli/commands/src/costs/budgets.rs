@@ -1,4 +1,4 @@
-//! `platform budgets`: manages how much a tenant or a cost tag may spend per period.
+//! `platform budgets`: manages how much a tenant, a cost tag or a user may spend per period.
 
 use clap::{Args, Subcommand};
 use cli_client::{Client, escape, parse, time_zone};
@@ -23,6 +23,7 @@ pub enum Budgets {
     #[command(after_help = "\
 Examples:
   platform budgets set nlp-month --tenant nlp --amount 5000 --stop
+  platform budgets set ana-month --user ana --amount 500 --stop
   platform budgets set atlas --tag project=atlas --amount 20000 \\
       --period quarter --warn-at 70
 
@@ -46,9 +47,12 @@ pub struct Set {
     /// Budget
     #[arg(value_name = "NAME")]
     pub name: String,
-    /// Tenant to budget, including its descendants
+    /// Tenant to budget, including its descendants; with --user, that user's tenant
     #[arg(long, value_name = "TENANT", conflicts_with = "tag")]
     pub tenant: Option<String>,
+    /// Person to budget, including the tokens that they created for services
+    #[arg(long, value_name = "USER", conflicts_with = "tag")]
+    pub user: Option<String>,
     /// Cost tag whose runs count against the budget: project=atlas
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse::tag)]
     pub tag: Option<(String, String)>,
@@ -167,12 +171,13 @@ fn not_found(list: &BudgetList, name: &str) -> Failure {
 fn build_request(existing: Option<&BudgetView>, args: Set) -> Result<BudgetRequest, Failure> {
     let name = args.name;
     let (tenant, tag) = match (args.tenant, args.tag, existing) {
+        (tenant, _, _) if args.user.is_some() => (tenant, None),
         (None, None, Some(existing)) => (existing.tenant.clone(), existing.tag.clone()),
         (None, None, None) => {
-            return Err(
-                Failure::usage(format!("new budget `{name}` requires a tenant or a tag"))
-                    .allowed("--tenant TENANT or --tag KEY=VALUE"),
-            );
+            return Err(Failure::usage(format!(
+                "new budget `{name}` requires a tenant, a user or a tag"
+            ))
+            .allowed("--tenant TENANT, --user USER or --tag KEY=VALUE"));
         }
         (tenant, tag, _) => (tenant, tag.map(|(key, value)| BudgetTag { key, value })),
     };
@@ -195,6 +200,7 @@ fn build_request(existing: Option<&BudgetView>, args: Set) -> Result<BudgetReque
 
     Ok(BudgetRequest {
         tenant,
+        user: args.user,
         tag,
         amount_micro,
         period: args

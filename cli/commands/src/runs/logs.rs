@@ -141,7 +141,10 @@ fn empty_log_reason(run: &RunView) -> Option<String> {
             plain(&unsent.node)
         ));
     }
-    let detail = run.detail.as_deref().filter(|_| state == "queued");
+    let detail = run
+        .detail
+        .as_deref()
+        .filter(|_| state == "queued" || run.hold.is_some());
     let detail = detail
         .map(|detail| format!(" ({})", plain(detail)))
         .unwrap_or_default();

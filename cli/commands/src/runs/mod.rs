@@ -4,6 +4,7 @@ mod annotate;
 pub mod artifacts;
 pub mod attach;
 pub mod cancel;
+mod changes;
 pub mod decisions;
 pub(crate) mod download_code;
 pub mod exec;
@@ -62,6 +63,12 @@ pub enum Runs {
     },
     /// Cancel runs; more than one needs --yes or a confirmation
     Cancel(Cancel),
+    /// Change the priority or time limits of queued and running runs
+    Update(changes::Update),
+    /// Keep runs from starting until they are released
+    Hold(changes::Hold),
+    /// Remove the hold from runs
+    Release(changes::Release),
     /// Add, change or remove tags of runs
     Tag(annotate::Tag),
     /// Change the name of a run
@@ -125,6 +132,9 @@ pub async fn run(client: &Client, printer: &Printer, command: Runs) -> Outcome {
         Runs::Logs(args) => logs::run(client, printer, args).await,
         Runs::Attach { run, member } => logs::attach(client, printer, run, member).await,
         Runs::Cancel(args) => cancel::run(client, printer, args).await,
+        Runs::Update(args) => changes::update(client, printer, args).await,
+        Runs::Hold(args) => changes::hold(client, printer, args).await,
+        Runs::Release(args) => changes::release(client, printer, args).await,
         Runs::Tag(args) => annotate::tag(client, printer, args).await,
         Runs::Rename(args) => annotate::rename(client, printer, args).await,
         Runs::Note(args) => annotate::note(client, printer, args).await,

@@ -144,6 +144,7 @@ impl StartArgs {
                 spread: false,
                 warning: None,
                 time_limit_ms: self.flags.time_limit_ms,
+                total_time_limit_ms: self.flags.total_time_limit_ms,
                 retries: self.flags.retries.unwrap_or(0),
                 launch: LaunchOptions {
                     allow_restart: self.flags.saving.allow_restart,

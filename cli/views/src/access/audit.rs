@@ -220,6 +220,7 @@ mod tests {
     #[test]
     fn table_strips_escapes_truncates_details_and_reports_gaps() {
         let page = AuditPage {
+            redacted: Vec::new(),
             entries: vec![entry(8, "reason=\"\u{1b}[2J\""), entry(7, &"é".repeat(300))],
             waiting: 2,
             head: None,
@@ -227,6 +228,7 @@ mod tests {
         let text = entries(&page, true, Paint::default());
         insta::assert_snapshot!(text);
         let none = AuditPage {
+            redacted: Vec::new(),
             entries: Vec::new(),
             waiting: 0,
             head: None,

@@ -3,7 +3,9 @@
 use cli_output::Paint;
 use cli_output::amounts::ago;
 use cli_output::tables::{pairs, plain, ranked_table, table};
-use platform_proto::http::{AccountView, SSO_CALLBACK_PATH, SignOnPolicy, SsoOptions, SsoTest};
+use platform_proto::http::{
+    AccountView, SSO_CALLBACK_PATH, SignOnPolicy, SsoOptions, SsoTest, TenantRole,
+};
 use platform_spec::duration_ms;
 
 /// Renders the SSO row of `platform policy show`, which is empty without a provider.
@@ -92,6 +94,14 @@ pub fn sso_test(test: &SsoTest) -> String {
     ])
 }
 
+/// Renders a person's tenants, such as `nlp (member), vision (viewer)`.
+pub(super) fn tenant_roles(memberships: &[TenantRole]) -> String {
+    let items = memberships
+        .iter()
+        .map(|membership| format!("{} ({})", membership.tenant, membership.role));
+    plain(&items.collect::<Vec<_>>().join(", "))
+}
+
 /// Renders `platform sso accounts`.
 pub fn accounts(accounts: &[AccountView], now_us: u64, paint: Paint) -> String {
     if accounts.is_empty() {
@@ -126,6 +136,13 @@ pub fn accounts(accounts: &[AccountView], now_us: u64, paint: Paint) -> String {
     ];
     let mut text = ranked_table(&heading, accounts.iter().map(row).collect(), paint);
     for account in accounts {
+        if !account.further_tenants.is_empty() {
+            text += &format!(
+                "{} is also in {}\n",
+                account.user,
+                tenant_roles(&account.further_tenants)
+            );
+        }
         if let Some(error) = &account.refresh_error {
             text += &format!("{} is unconfirmed: {}\n", account.user, plain(error));
         }

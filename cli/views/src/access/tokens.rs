@@ -2,7 +2,7 @@
 
 use crate::runs::spec::simulated_label;
 use cli_output::Paint;
-use cli_output::amounts::{ago, utc_timestamp};
+use cli_output::amounts::{ago, milli, money, money_figure, utc_timestamp};
 use cli_output::tables::{pairs, plain, ranked_table};
 use platform_proto::http::*;
 
@@ -12,6 +12,7 @@ pub fn whoami(whoami: &Whoami, url: &str) -> String {
         ("user", plain(&whoami.user)),
         ("tenant", plain(&whoami.tenant)),
         ("role", whoami.role.clone()),
+        ("tenants", super::sso::tenant_roles(&whoami.memberships)),
         ("token", whoami.token.clone()),
         (
             "platform",
@@ -58,9 +59,17 @@ pub fn tokens(list: &TokenList, now_us: u64, paint: Paint) -> String {
                     .last_used_us
                     .map(|used_us| ago(used_us, now_us))
                     .unwrap_or_default(),
+                token.budget.as_ref().map(spending).unwrap_or_default(),
+                token.max_gpu_milli.map(milli).unwrap_or_default(),
             ]
         })
         .collect();
+
+    let has_limits = list
+        .tokens
+        .iter()
+        .any(|token| token.budget.is_some() || token.max_gpu_milli.is_some());
+    let limit_rank = if has_limits { 3 } else { 9 };
     ranked_table(
         &[
             ("token", 0),
@@ -72,8 +81,18 @@ pub fn tokens(list: &TokenList, now_us: u64, paint: Paint) -> String {
             ("expires", 4),
             ("owner", 8),
             ("last use", 6),
+            ("spent", limit_rank),
+            ("max gpus", limit_rank),
         ],
         rows,
         paint,
+    )
+}
+
+fn spending(budget: &TokenBudget) -> String {
+    format!(
+        "{} of {}",
+        money_figure(budget.spent_micro),
+        money(budget.amount_micro, &budget.currency)
     )
 }

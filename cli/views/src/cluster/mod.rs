@@ -5,6 +5,7 @@ mod nodes;
 mod policy;
 mod pools;
 mod quotas;
+mod reservations;
 mod tenants;
 mod volumes;
 
@@ -12,5 +13,6 @@ pub use nodes::*;
 pub use policy::*;
 pub use pools::*;
 pub use quotas::*;
+pub use reservations::*;
 pub use tenants::*;
 pub use volumes::*;

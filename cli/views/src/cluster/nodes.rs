@@ -3,7 +3,7 @@
 use super::faults;
 use crate::runs::spec::simulated_label;
 use cli_output::Paint;
-use cli_output::amounts::{memory, milli};
+use cli_output::amounts::{count, memory, milli};
 use cli_output::tables::{indented, pairs, plain, ranked_table};
 use platform_proto::http::*;
 use platform_spec::duration_ms;
@@ -76,8 +76,27 @@ fn note(node: &NodeView) -> String {
     let withheld = (withheld > 0).then(|| format!("GPUs withheld: {withheld}"));
     let mark = Some(simulated_label(node.simulated).to_owned()).filter(|mark| !mark.is_empty());
     let reason = node.reason.as_deref().map(plain);
-    let parts = [mark, withheld, reason].into_iter().flatten();
+    let reserved = node.reservations.first().map(|next| {
+        let state = if next.active {
+            "reserved"
+        } else {
+            "reserved later"
+        };
+        format!("{state}: {}", plain(&next.name))
+    });
+    let parts = [mark, reserved, withheld, reason].into_iter().flatten();
     parts.collect::<Vec<_>>().join(", ")
+}
+
+fn reservation_lines(node: &NodeView) -> String {
+    let lines = node.reservations.iter().map(|reservation| {
+        let gpus = count(reservation.devices.len() as u64, "GPU", "GPUs");
+        plain(&format!(
+            "{}: {gpus} {}",
+            reservation.name, reservation.description
+        ))
+    });
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 /// Describes the network over which this node's containers communicate in a multi-node run (a gang).
@@ -175,6 +194,7 @@ pub fn node(node: &NodeView, paint: Paint) -> String {
                 memory(node.memory_mib)
             ),
         ),
+        ("reserved", reservation_lines(node)),
         ("runtimes", node.runtimes.join(", ")),
         ("gangs", gang_network(node)),
         ("agent", format!("version {}", plain(&node.agent_version))),

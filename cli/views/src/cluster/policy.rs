@@ -5,7 +5,7 @@ use cli_output::Paint;
 use cli_output::amounts::{bytes, memory, milli, money};
 use cli_output::tables::{pairs, plain, ranked_table};
 use platform_proto::http::*;
-use platform_spec::{Zone, duration_ms};
+use platform_spec::{HostResource, Zone, duration_ms};
 use std::collections::BTreeMap;
 
 fn lines_or_none(lines: &[String]) -> String {
@@ -48,10 +48,16 @@ fn caps(policy: &PolicyView) -> String {
     lines_or_none(&caps)
 }
 
-/// Renders the current price of each GPU model, followed by its scheduled price changes.
-fn prices(policy: &PolicyView, zone: &Zone) -> String {
-    let price =
-        |model: &str, micro| format!("{}  {}", plain(model), money(micro, &policy.currency));
+/// Renders the prices of GPUs, and those of CPUs and memory. Scheduled changes follow each current price.
+fn prices(policy: &PolicyView, zone: &Zone) -> [String; 2] {
+    let price = |model: &str, micro| match HostResource::from_sku(model) {
+        Some(_) => format!(
+            "{model}  {} {} an hour",
+            crate::exact_price(micro),
+            plain(&policy.currency)
+        ),
+        None => format!("{}  {}", plain(model), money(micro, &policy.currency)),
+    };
     let now = policy
         .gpu_hour_price_micro
         .iter()
@@ -64,17 +70,22 @@ fn prices(policy: &PolicyView, zone: &Zone) -> String {
         )
     });
     let in_order: BTreeMap<_, _> = now.chain(scheduled).collect();
-    let mut prices: Vec<String> = in_order.into_values().collect();
+    let (of_hosts, of_gpus): (BTreeMap<_, _>, BTreeMap<_, _>) = in_order
+        .into_iter()
+        .partition(|((sku, _), _)| HostResource::from_sku(sku).is_some());
+
+    let mut prices: Vec<String> = of_gpus.into_values().collect();
     prices.push(format!(
         "any other  {}",
         money(policy.default_gpu_hour_price_micro, &policy.currency)
     ));
-    prices.join("\n")
+    [prices, of_hosts.into_values().collect()].map(|lines| lines.join("\n"))
 }
 
 /// Renders `platform policy show`.
 pub fn policy(policy: &PolicyView, zone: &Zone) -> String {
     let [discounts, cost_centres, shared_cost] = crate::finance_policy(policy);
+    let [gpu_prices, host_prices] = prices(policy, zone);
     pairs(&[
         ("version", policy.version.to_string()),
         ("required tags", required_tags(policy)),
@@ -90,7 +101,8 @@ pub fn policy(policy: &PolicyView, zone: &Zone) -> String {
                 ),
             },
         ),
-        ("price of a GPU-hour", prices(policy, zone)),
+        ("price of a GPU-hour", gpu_prices),
+        ("other prices", host_prices),
         discounts,
         cost_centres,
         shared_cost,

@@ -59,15 +59,21 @@ pub fn pools(pools: &[PoolView], paint: Paint) -> String {
 
 fn note(pool: &PoolView) -> String {
     let simulated = simulated_label(pool.simulated);
-    let Some(view) = &pool.provisioning else {
-        return simulated.to_owned();
-    };
-    let problem = match (view.connected, &view.error) {
-        (false, _) => "no provisioner",
-        (true, Some(_)) => "provisioner failing",
-        (true, None) => "",
-    };
-    let mut parts = vec![view.settings.host.as_str(), problem, simulated];
+    let limit = pool
+        .max_time_limit_ms
+        .map(|max_ms| format!("max time limit {}", duration_ms(max_ms)));
+
+    let mut parts = Vec::new();
+    if let Some(view) = &pool.provisioning {
+        let problem = match (view.connected, &view.error) {
+            (false, _) => "no provisioner",
+            (true, Some(_)) => "provisioner failing",
+            (true, None) => "",
+        };
+        parts.extend([view.settings.host.as_str(), problem]);
+    }
+    parts.push(simulated);
+    parts.extend(limit.as_deref());
     parts.retain(|part| !part.is_empty());
     parts.join(", ")
 }

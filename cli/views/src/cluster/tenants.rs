@@ -32,6 +32,7 @@ pub fn tenants(list: &TenantList, now_us: u64, paint: Paint) -> String {
                 tenant.weight.to_string(),
                 quotas.join(" "),
                 ago(tenant.created_us, now_us),
+                plain(&tenant.owns.join(" ")),
             ]
         })
         .collect();
@@ -43,6 +44,7 @@ pub fn tenants(list: &TenantList, now_us: u64, paint: Paint) -> String {
             ("weight", 4),
             ("quotas", 2),
             ("created", 5),
+            ("owns", 4),
         ],
         rows,
         paint,
@@ -60,8 +62,15 @@ pub fn tenant(tenant: &TenantView, paint: Paint) -> String {
             tenant.parent.as_deref().map(plain).unwrap_or_default(),
         ),
         ("weight", tenant.weight.to_string()),
+        ("owns", plain(&tenant.owns.join(" "))),
     ]);
     let mut parts = vec![head];
+    if !tenant.foreign_tag_uses.is_empty() {
+        parts.push(format!(
+            "other tenants still use these tags: {}\nexisting runs and replicas keep them; new runs, scheduled starts and additional replicas are rejected\n",
+            plain(&tenant.foreign_tag_uses.join(", "))
+        ));
+    }
     if !tenant.quotas.is_empty() {
         parts.push(quotas(&tenant.quotas, paint));
     }

@@ -6,11 +6,16 @@ use cli_output::tables::{pairs, plain, ranked_table};
 use platform_proto::http::BudgetView;
 use platform_spec::Zone;
 
-/// Returns the tenant or cost tag that the budget applies to.
+/// Returns the tenant, cost tag, user or token that the budget applies to.
 fn scope(budget: &BudgetView) -> String {
+    if let (Some(user), Some(tenant)) = (&budget.user, &budget.user_tenant) {
+        return plain(&format!("{user}@{tenant}"));
+    }
+
     match (&budget.tenant, &budget.tag) {
         (Some(tenant), _) => plain(tenant),
         (None, Some(tag)) => format!("{}={}", plain(&tag.key), plain(&tag.value)),
+        (None, None) if budget.token.is_some() => "token".to_owned(),
         (None, None) => String::new(),
     }
 }
@@ -89,6 +94,8 @@ pub fn budget(budget: &BudgetView, zone: &Zone) -> String {
             "scope",
             match budget.tenant {
                 Some(_) => format!("tenant {} and the tenants below it", scope(budget)),
+                None if budget.user.is_some() => format!("user {} and their tokens", scope(budget)),
+                None if budget.token.is_some() => "every run submitted with this token".to_owned(),
                 None => format!("every run with the tag {}", scope(budget)),
             },
         ),
@@ -121,7 +128,14 @@ pub fn budget(budget: &BudgetView, zone: &Zone) -> String {
         ("warns", format!("at {} %", budget.warn_at_percent)),
         (
             "when spent",
-            if budget.stop_production {
+            if budget.stop && budget.token.is_some() {
+                let releases = if budget.stop_production {
+                    "all"
+                } else {
+                    "staged"
+                };
+                format!("blocks new runs, and stops active runs and {releases} releases")
+            } else if budget.stop_production {
                 "blocks new runs, and stops the GPU replicas of deployments".to_owned()
             } else if budget.stop {
                 "blocks new runs; active runs continue".to_owned()

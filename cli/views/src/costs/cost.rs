@@ -4,7 +4,7 @@ use cli_output::Paint;
 use cli_output::amounts::{gpu_hours, money, money_figure, utc_timestamp};
 use cli_output::tables::{csv_cell, plain, ranked_table};
 use platform_proto::http::*;
-use platform_spec::Zone;
+use platform_spec::{HostResource, Zone};
 
 /// Renders `platform cost`.
 pub fn cost(report: &CostReport, zone: &Zone, paint: Paint) -> String {
@@ -81,10 +81,17 @@ pub fn cost(report: &CostReport, zone: &Zone, paint: Paint) -> String {
             .rates
             .iter()
             .map(|rate| {
+                let (price, hours) = match HostResource::from_sku(&rate.gpu_model) {
+                    Some(_) => (
+                        super::finance::exact_price(rate.price_micro),
+                        "-".to_owned(),
+                    ),
+                    None => (money_figure(rate.price_micro), gpu_hours(rate.gpu_us)),
+                };
                 vec![
                     plain(&rate.gpu_model),
-                    money_figure(rate.price_micro),
-                    gpu_hours(rate.gpu_us),
+                    price,
+                    hours,
                     money_figure(rate.cost_micro),
                 ]
             })

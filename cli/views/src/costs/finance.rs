@@ -168,9 +168,7 @@ pub fn chargeback_sheet(report: &ChargebackReport) -> Sheet {
 pub fn price_history(history: &PriceHistory, zone: &Zone, paint: Paint) -> String {
     let until = |until_us: Option<u64>| until_us.map_or_else(|| "-".to_owned(), |us| zone.text(us));
     let prices = history.prices.iter().map(|price| {
-        // Do not round prices: 2.125 must not be shown as 2.13.
-        let exact = exact_amount(price.price_micro);
-        let figure = &exact[..exact.trim_end_matches('0').len().max(exact.len() - 4)];
+        let figure = exact_price(price.price_micro);
         vec![
             price
                 .gpu_model
@@ -203,4 +201,10 @@ pub fn price_history(history: &PriceHistory, zone: &Zone, paint: Paint) -> Strin
         paint,
     );
     format!("{text}\n{discounts}")
+}
+
+/// Formats a price without rounding: 2.125 must not be shown as 2.13.
+pub fn exact_price(micro: u64) -> String {
+    let exact = exact_amount(micro);
+    exact[..exact.trim_end_matches('0').len().max(exact.len() - 4)].to_owned()
 }

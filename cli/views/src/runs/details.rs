@@ -128,16 +128,17 @@ pub fn runs(list: &RunList, now_us: u64, paint: Paint) -> String {
     text
 }
 
-/// Lists queued runs that have never started or wait for a host cluster, by reason. The user may need to unblock them.
+/// Lists runs that are on hold, have never started or wait for a host cluster, by reason. They may need the user's help.
 fn never_started(list: &RunList) -> String {
     let mut reasons: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for run in &list.runs {
-        if let Some(detail) = &run.detail
-            && run.state == "queued"
+        let has_not_started = run.state == "queued"
             && run
                 .attempts
                 .last()
-                .is_none_or(|attempt| attempt.state == "queued")
+                .is_none_or(|attempt| attempt.state == "queued");
+        if let Some(detail) = &run.detail
+            && (has_not_started || (run.state == "held" && run.hold.is_some()))
         {
             reasons.entry(detail).or_default().push(&run.id);
         }
@@ -339,8 +340,19 @@ fn run_header(run: &RunView, now_us: u64, paint: Paint) -> String {
             requested_devices(spec) + if run.simulated { " (simulated)" } else { "" },
         ),
         (
+            "counts as",
+            super::spec::counted_gpus(run.counted_gpu_milli),
+        ),
+        ("warning", super::spec::warnings(&run.warnings)),
+        (
             "time limit",
             spec.time_limit_ms.map(duration_ms).unwrap_or_default(),
+        ),
+        (
+            "total time limit",
+            spec.total_time_limit_ms
+                .map(duration_ms)
+                .unwrap_or_default(),
         ),
         ("on disconnect", on_disconnect(spec)),
         ("submitted", utc_timestamp(run.submitted_us)),

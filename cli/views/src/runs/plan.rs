@@ -185,6 +185,12 @@ fn limit_rows(plan: &SubmitResponse) -> Rows {
     let retries = Some(spec.retries).filter(|retries| *retries > 0);
     vec![
         ("time limit", limit.unwrap_or_default()),
+        (
+            "total time limit",
+            spec.total_time_limit_ms
+                .map(duration_ms)
+                .unwrap_or_default(),
+        ),
         ("warning", warning.unwrap_or_default()),
         ("start within", start.unwrap_or_default()),
         (
@@ -326,6 +332,7 @@ pub fn summary(
                 .unwrap_or_default(),
         ),
         ("devices", allocated_devices(run)),
+        ("warning", spec::warnings(&run.warnings)),
         ("cost", cost(run)),
         ("charged to", charged_to(&run.spec, "no tag")),
         ("team", team(run, team_cost).unwrap_or_default()),

@@ -30,6 +30,19 @@ pub fn requested_devices(spec: &RunSpec) -> String {
     format!("{devices}{cap}{nodes}")
 }
 
+/// Formats a run's warnings, one per line.
+pub(super) fn warnings(warnings: &[String]) -> String {
+    let lines: Vec<String> = warnings.iter().map(|warning| plain(warning)).collect();
+    lines.join("\n")
+}
+
+/// Says how many GPUs a run counts as, if that is more than it requested.
+pub(super) fn counted_gpus(counted_milli: Option<u64>) -> String {
+    counted_milli.map_or_else(String::new, |counted| {
+        format!("{} GPUs, because of its GPU memory", milli(counted))
+    })
+}
+
 /// Returns the rows for a run's data sets, with the version and size of each, and for its volumes.
 pub fn data_rows(spec: &RunSpec) -> [(&'static str, String); 2] {
     let data = spec

@@ -83,7 +83,10 @@ pub fn run() -> RunView {
         simulated: true,
         idle: None,
         justification: None,
+        hold: None,
         added_tags: Default::default(),
+        counted_gpu_milli: None,
+        warnings: Vec::new(),
         note: None,
         unsent: Vec::new(),
     }
@@ -268,6 +271,7 @@ pub fn node() -> NodeView {
         memory_used_mib: None,
     };
     NodeView {
+        reservations: Vec::new(),
         name: "node-7".to_owned(),
         pool: "default".to_owned(),
         rack: Some("r12".to_owned()),
@@ -320,8 +324,7 @@ pub fn quota() -> QuotaView {
         recent_milli: 1750,
         borrowed_milli: 0,
         lent_milli: 1500,
-        waiting_milli: 0,
-        preempts: Vec::new(),
+        ..QuotaView::default()
     }
 }
 
@@ -411,6 +414,9 @@ pub fn policy() -> PolicyView {
 pub fn budget() -> BudgetView {
     BudgetView {
         name: "nlp-month".to_owned(),
+        user: None,
+        user_tenant: None,
+        token: None,
         tenant: Some("nlp".to_owned()),
         tag: None,
         amount_micro: 5_000_000_000,

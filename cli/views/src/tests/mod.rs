@@ -156,6 +156,7 @@ fn renders_cluster_cost_and_model_views() {
     };
     insta::assert_snapshot!("nodes_drain_dry_run", crate::node_change(&change, PLAIN));
     let pool = PoolView {
+        max_time_limit_ms: None,
         name: "default".to_owned(),
         description: "the first".to_owned(),
         order: "least-attained".to_owned(),
@@ -170,6 +171,8 @@ fn renders_cluster_cost_and_model_views() {
     };
     insta::assert_snapshot!("pools_list", crate::pools(&[pool], PLAIN));
     let tenant = TenantView {
+        owns: Vec::new(),
+        foreign_tag_uses: Vec::new(),
         name: "nlp".to_owned(),
         created_us: NOW_US - 3_600_000_000,
         parent: Some("research".to_owned()),
@@ -232,6 +235,7 @@ fn renders_cluster_cost_and_model_views() {
     insta::assert_snapshot!("adoption_table", crate::adoption(&adoption(), PLAIN));
     insta::assert_snapshot!("adoption_csv", crate::adoption_csv(&adoption()));
     let whoami = Whoami {
+        memberships: Vec::new(),
         user: "ada".to_owned(),
         tenant: "nlp".to_owned(),
         role: "member".to_owned(),
@@ -244,6 +248,8 @@ fn renders_cluster_cost_and_model_views() {
     };
     insta::assert_snapshot!("whoami", crate::whoami(&whoami, "http://127.0.0.1:7477"));
     let token = |id: &str, expires_us, revoked| TokenView {
+        budget: None,
+        max_gpu_milli: None,
         delegated: false,
         suspended: false,
         actions: Vec::new(),

@@ -2,6 +2,7 @@
 
 use super::dimension::QuotaDimension;
 use super::exceptions::ExceptionGrant;
+use super::usage_limits::UsageLimits;
 use platform_spec::{Exception, PoolName, TenantName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -26,6 +27,9 @@ pub struct Tenant {
     /// Quotas per pool and device model, which apply in addition to `quotas`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub model_quotas: BTreeMap<PoolName, BTreeMap<String, Quota>>,
+    /// Limits on users, CPUs and memory per pool. They are independent of `quotas`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub usage_limits: BTreeMap<PoolName, UsageLimits>,
     /// Container security exceptions. Descendants do not inherit them.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub exceptions: BTreeMap<Exception, ExceptionGrant>,
@@ -97,6 +101,7 @@ impl Tenant {
             weight: Self::default_weight(),
             quotas: BTreeMap::new(),
             model_quotas: BTreeMap::new(),
+            usage_limits: BTreeMap::new(),
             exceptions: BTreeMap::new(),
         }
     }

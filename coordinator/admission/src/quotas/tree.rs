@@ -2,8 +2,9 @@
 //! there may be thousands of tenants.
 
 use super::dimension::QuotaDimension;
-use super::tenant::{Quota, Tenant};
-use platform_spec::{PoolName, TenantName};
+use super::tenant::{Quota, Tenant, tenant_and_ancestors};
+use super::usage_limits::{ExceededLimit, LimitOwner, Usage, UsageLimits};
+use platform_spec::{PoolName, TenantName, WorkloadSpec};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
@@ -17,6 +18,8 @@ pub struct TenantTree {
     quota_count: BTreeMap<PoolName, usize>,
     /// Number of quotas with a lending limit, per pool.
     lend_limit_count: BTreeMap<PoolName, usize>,
+    /// Number of tenants with usage limits, per pool.
+    usage_limit_count: BTreeMap<PoolName, usize>,
     /// Number of quotas that apply to a single GPU model, by pool and GPU model.
     models: BTreeMap<PoolName, BTreeMap<String, QuotaCounts>>,
 }
@@ -101,6 +104,70 @@ impl TenantTree {
             .map(String::as_str)
     }
 
+    pub fn has_usage_limits(&self, pool: &PoolName) -> bool {
+        self.usage_limit_count.contains_key(pool)
+    }
+
+    /// Returns the usage limits that are set on the tenant itself.
+    pub fn own_usage_limits(&self, tenant: &TenantName, pool: &PoolName) -> UsageLimits {
+        let limits = self
+            .get(tenant)
+            .and_then(|tenant| tenant.usage_limits.get(pool));
+        limits.copied().unwrap_or_default()
+    }
+
+    /// Returns the lowest per-user limit of a tenant and its ancestors.
+    pub fn per_user_limit_milli(&self, tenant: &TenantName, pool: &PoolName) -> Option<u64> {
+        tenant_and_ancestors(self, tenant)
+            .filter_map(|tenant| tenant.usage_limits.get(pool)?.per_user_gpu_milli)
+            .min()
+    }
+
+    /// Whether the tenant or an ancestor has turned on fair share among users.
+    pub fn has_user_fair_share(&self, tenant: &TenantName, pool: &PoolName) -> bool {
+        tenant_and_ancestors(self, tenant)
+            .filter_map(|tenant| tenant.usage_limits.get(pool))
+            .any(|limits| limits.user_fair_share)
+    }
+
+    /// Returns a tenant and its ancestors, up to the highest that has usage limits in the pool.
+    pub fn limited_path(&self, tenant: &TenantName, pool: &PoolName) -> Vec<&TenantName> {
+        if !self.has_usage_limits(pool) {
+            return Vec::new();
+        }
+
+        let path: Vec<&Tenant> = tenant_and_ancestors(self, tenant).collect();
+        let highest = path
+            .iter()
+            .rposition(|tenant| tenant.usage_limits.contains_key(pool));
+        let length = highest.map_or(0, |index| index + 1);
+        path.into_iter()
+            .take(length)
+            .map(|tenant| &tenant.name)
+            .collect()
+    }
+
+    /// Returns the nearest usage limit that a run would exceed. None applies to a production replica's replacement.
+    pub fn exceeded_usage_limit(
+        &self,
+        tenant: &TenantName,
+        pool: &PoolName,
+        spec: &WorkloadSpec,
+        used: impl Fn(&TenantName) -> Usage,
+    ) -> Option<ExceededLimit> {
+        if !self.has_usage_limits(pool) || spec.is_replacement() {
+            return None;
+        }
+        tenant_and_ancestors(self, tenant).find_map(|tenant| {
+            let limits = tenant.usage_limits.get(pool)?;
+            Some(ExceededLimit {
+                excess: limits.excess(used(&tenant.name), Usage::of(spec))?,
+                owner: LimitOwner::Tenant(tenant.name.clone(), pool.clone()),
+                person: None,
+            })
+        })
+    }
+
     fn model_counts(&self, pool: &PoolName, model: &str) -> Option<&QuotaCounts> {
         self.models.get(pool)?.get(model)
     }
@@ -120,6 +187,9 @@ impl TenantTree {
             if quota.lend_milli.is_some() {
                 count(&mut self.lend_limit_count, pool, is_added);
             }
+        }
+        for pool in tenant.usage_limits.keys() {
+            count(&mut self.usage_limit_count, pool, is_added);
         }
         for (pool, models) in &tenant.model_quotas {
             for (model, quota) in models {

@@ -3,7 +3,7 @@
 use super::service::ServiceSpec;
 use platform_spec::services::LlmRouting;
 use platform_spec::{
-    DeploymentAccess, ModelName, Override, PoolName, Serving, ServingRole, WorkloadSpec,
+    DeploymentAccess, ModelName, Override, PoolName, Serving, ServingRole, Spender, WorkloadSpec,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -71,6 +71,9 @@ pub struct DeployRequest {
     /// Who may call. Absent: the deployment keeps its access, or gets the policy's default if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub access: Option<DeploymentAccess>,
+    /// Whose limits and budgets the release's runs count towards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spender: Option<Spender>,
 }
 
 /// A metric of the run that trained a model.
@@ -210,6 +213,7 @@ impl ReleaseSpec {
             memory_mib: self.memory_mib,
             pool: request.pool.clone(),
             tags: request.tags.clone(),
+            spender: request.spender.clone(),
             model: Some(request.model.to_string()),
             // Forbid preempting replicas, so that training runs cannot interrupt serving.
             preemptible: false,

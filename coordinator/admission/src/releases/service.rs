@@ -128,6 +128,7 @@ fn check_unsupported(run: &WorkloadSpec) -> Result<(), Rejection> {
             run.priority != 0 || run.priority_class.is_some(),
         ),
         ("time_limit_ms", run.time_limit_ms.is_some()),
+        ("total_time_limit_ms", run.total_time_limit_ms.is_some()),
         ("start_deadline_ms", run.start_deadline_ms.is_some()),
         ("retries", run.retries > 0),
         ("after", !run.after.is_empty()),

@@ -245,7 +245,15 @@ fn too_much_memory<'a>(
     matching: impl Iterator<Item = &'a DeviceDescription>,
 ) -> Rejection {
     let largest_mib = matching.map(|device| device.memory_mib).max().unwrap_or(0);
-    let allocatable_mib = demand.allocatable_memory(largest_mib);
+    let allocatable_mib = largest_mib.saturating_sub(demand.gpu_memory_reserve_mib);
+    if demand.memory_share.is_some() && demand.memory_on(largest_mib) <= allocatable_mib {
+        return Rejection::refused(format!(
+            "its GPU memory counts as {} GPUs in pool {pool}, which is more than the tenant may use in one of its pools",
+            gpus(demand.dominant_share_on(largest_mib).into())
+        ))
+        .hint("request less with --gpu-memory, or name only one pool");
+    }
+
     let requested = match demand.gpu_memory_mib {
         Some(requested_mib) => format!("{requested_mib} MiB of GPU memory are asked for"),
         None => "a part of a GPU is asked for".to_owned(),

@@ -1,11 +1,11 @@
-//! Rejects a run that needs more GPUs than its tenant's quota or hard limit could ever allow.
+//! Rejects a run that needs more than its tenant's quota or limits could ever allow.
 
 use super::nodes;
 use crate::context::AdmissionContext;
 use crate::error::Rejection;
 use crate::format::gpus;
 use crate::hardware::NodeDescription;
-use crate::quotas::{self, QuotaDimension, QuotaStatus};
+use crate::quotas::{self, QuotaDimension, QuotaStatus, Usage};
 use platform_spec::{PoolName, RankDemand, TenantName, WorkloadSpec};
 
 /// Rejects a run that could not start even if its tenant had no other runs. Either the run exceeds a hard limit, or it
@@ -17,6 +17,14 @@ pub(super) fn check_quota(
     spec: &WorkloadSpec,
     demand: &RankDemand,
 ) -> Result<(), Rejection> {
+    let tenant = &context.tenant.name;
+    if let Some(exceeded) = context
+        .tenants
+        .exceeded_usage_limit(tenant, pool, spec, |_| Usage::default())
+    {
+        return Err(exceeded.rejection());
+    }
+
     check_dimension(context, pool.into(), spec)?;
     let models = nodes::models_to_try(context, pool, shapes, demand);
     nodes::check_any(models, |model| {

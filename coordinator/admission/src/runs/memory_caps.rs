@@ -5,8 +5,9 @@ use crate::hardware::NodeDescription;
 use platform_spec::datasets::Source;
 use platform_spec::services::{default_deployment_name, hub_repository};
 use platform_spec::{Policy, RankDemand, WorkloadSpec};
+use std::collections::BTreeSet;
 
-/// Returns the caps on total GPU memory that match the run's ML model, by exact name or `prefix*` pattern.
+/// Returns the caps on total GPU memory that match one of the run's ML models, by exact name or `prefix*` pattern.
 pub fn total_memory_caps<'a>(
     policy: &'a Policy,
     spec: &'a WorkloadSpec,
@@ -16,7 +17,11 @@ pub fn total_memory_caps<'a>(
         .gpu_memory_cap_sums_mib
         .iter()
         .filter(move |(pattern, _)| {
-            let mut names = spec.model.iter().chain(&weights);
+            let mut names = spec
+                .model
+                .iter()
+                .chain(&spec.accounting.attached_models)
+                .chain(&weights);
             names.any(|name| match pattern.strip_suffix('*') {
                 Some(prefix) => name.starts_with(prefix),
                 None => name.as_str() == pattern.as_str(),
@@ -25,9 +30,27 @@ pub fn total_memory_caps<'a>(
         .map(|(pattern, cap_mib)| (pattern.as_str(), *cap_mib))
 }
 
-/// Returns the names of the model and the adapter that a service loads, so that their caps hold under any `--name`.
+/// Returns the names of the registered models and Hugging Face models among a run's data sets.
+pub fn attached_models(spec: &WorkloadSpec) -> Vec<String> {
+    let mut names = BTreeSet::new();
+    for input in spec.launch.data.values() {
+        let name = match Source::parse(&input.source) {
+            Ok(Source::Model { name, .. }) => Some(name),
+            Ok(Source::Url(url)) if !url.starts_with("hf://datasets/") => {
+                hub_repository(&url).map(str::to_owned)
+            }
+            _ => None,
+        };
+        if let Some(name) = name {
+            names.extend([default_deployment_name(&name), name]);
+        }
+    }
+    names.into_iter().collect()
+}
+
+/// Returns the names of the model and the adapter of a service that was admitted without [`attached_models`].
 fn weight_names(spec: &WorkloadSpec) -> Vec<String> {
-    if spec.serving.is_none() {
+    if spec.serving.is_none() || !spec.accounting.attached_models.is_empty() {
         return Vec::new();
     }
     let name_of = |data_set: &str| match Source::parse(&spec.launch.data.get(data_set)?.source) {
@@ -86,18 +109,14 @@ pub fn check<'a>(
     )))
 }
 
-/// Enforces the ML model's per-GPU memory cap. A larger explicit request is rejected; a larger default is reduced.
+/// Enforces the lowest per-GPU cap of the run's models. A larger explicit request is rejected; a larger default is reduced.
 pub(super) fn resolve_memory_cap(
     policy: &Policy,
     shapes: &[(&NodeDescription, u32)],
     spec: &mut WorkloadSpec,
     defaulted: &mut Vec<String>,
 ) -> Result<(), Rejection> {
-    let Some((model, cap)) = spec
-        .model
-        .as_ref()
-        .and_then(|model| Some((model, policy.gpu_memory_cap_mib(model)?)))
-    else {
+    let Some((cap, model)) = policy.lowest_gpu_memory_cap(spec) else {
         return Ok(());
     };
     // Compute the resources that the run would need if there were no cap.

@@ -5,11 +5,11 @@
 
 use super::limits::check_quota;
 use super::memory_caps::{self, resolve_memory_cap};
-use super::{nodes, priorities, provisioned, tags, volumes};
+use super::{memory_share, nodes, priorities, provisioned, tags, time_limits, volumes};
 use crate::context::AdmissionContext;
 use crate::error::{Rejection, RejectionKind};
 use crate::format::list;
-use platform_spec::{Pool, PoolName, WorkloadSpec};
+use platform_spec::{Accounting, Pool, PoolName, QUOTAS_LEVEL, WorkloadSpec};
 use std::collections::BTreeMap;
 
 /// Maximum pools per run. The run is queued in each of them.
@@ -30,6 +30,15 @@ pub(super) fn resolve(
         );
     }
     check_names(context.pools, &spec)?;
+
+    if context.rules >= QUOTAS_LEVEL {
+        spec.accounting = Accounting {
+            share: None,
+            attached_models: memory_caps::attached_models(&spec),
+            no_low_priority_discount: !spec.preemptible && spec.serving.is_none(),
+        };
+    }
+
     if spec.fallback_pools.is_empty() {
         return resolve_in_pool(context, spec, defaulted);
     }
@@ -121,8 +130,15 @@ fn resolve_in_pool(
         spec.tenant = Some(context.tenant.name.clone());
     }
     priorities::resolve(context, &mut spec)?;
+    time_limits::check(context, &pool, &spec, &defaulted)?;
     warnings.extend(tags::check(context.policy, &spec)?);
     resolve_memory_cap(context.policy, &shapes, &mut spec, &mut defaulted)?;
+    // The first pool that admits the run sets the range for all its pools.
+    if spec.accounting.share.is_none() {
+        spec.accounting.share = memory_share::share_range(context, &spec);
+        warnings.extend(memory_share::warning(&spec));
+    }
+
     let demand = context.policy.demand(&spec);
     if !spec.precedes_nodes {
         nodes::check_ever_fits(context, &pool, &shapes, &spec, &demand)?;
@@ -133,7 +149,8 @@ fn resolve_in_pool(
         &spec,
         &demand,
     )?;
-    check_quota(context, &pool, &shapes, &spec, &demand)?;
+    check_quota(context, &pool, &shapes, &spec, &demand)
+        .map_err(|rejection| memory_share::explain(rejection, &spec))?;
     Ok(AdmittedRun {
         spec,
         defaulted,

@@ -4,7 +4,7 @@
 //! the resolved spec and the defaulted fields, or the first rejection.
 
 use super::pools::{self, AdmittedRun};
-use super::validation;
+use super::{time_limits, validation};
 use crate::context::AdmissionContext;
 use crate::error::Rejection;
 use platform_spec::WorkloadSpec;
@@ -36,5 +36,9 @@ pub fn resolve(
     }
     let launch = spec.launch.check(spec.image.is_some());
     launch.map_err(|(message, allowed)| Rejection::invalid(message).allowed(allowed))?;
-    pools::resolve(context, spec, defaulted)
+
+    let mut admitted = pools::resolve(context, spec, defaulted)?;
+    let warning = time_limits::cap_default(context, &mut admitted.spec, &mut admitted.defaulted)?;
+    admitted.warnings.extend(warning);
+    Ok(admitted)
 }

@@ -118,7 +118,7 @@ fn check_environment(environment: &BTreeMap<String, String>) -> Result<(), Rejec
     Ok(())
 }
 
-fn check_amounts(spec: &WorkloadSpec) -> Result<(), Rejection> {
+pub(super) fn check_amounts(spec: &WorkloadSpec) -> Result<(), Rejection> {
     ensure(
         spec.gpus.is_none() || spec.gpu_share_milli.is_none(),
         || {
@@ -147,10 +147,14 @@ fn check_amounts(spec: &WorkloadSpec) -> Result<(), Rejection> {
     })
 }
 
-fn check_times(spec: &WorkloadSpec) -> Result<(), Rejection> {
+pub(super) fn check_times(spec: &WorkloadSpec) -> Result<(), Rejection> {
     ensure(spec.time_limit_ms != Some(0), || {
         Rejection::invalid("a time limit of 0 would end the run before it starts")
             .allowed("more than 0, as in --time-limit 2h")
+    })?;
+    ensure(spec.total_time_limit_ms != Some(0), || {
+        Rejection::invalid("a total time limit of 0 would end the run before it starts")
+            .allowed("more than 0, as in --total-time-limit 12h")
     })?;
     ensure(spec.start_deadline_ms != Some(0), || {
         Rejection::invalid("a start deadline of 0 would end the run before it starts")
@@ -167,7 +171,11 @@ fn check_times(spec: &WorkloadSpec) -> Result<(), Rejection> {
     let Some(warning) = &spec.warning else {
         return Ok(());
     };
-    let limit_ms = spec.time_limit_ms.ok_or_else(|| {
+    let limits_ms = spec
+        .time_limit_ms
+        .into_iter()
+        .chain(spec.total_time_limit_ms);
+    let limit_ms = limits_ms.min().ok_or_else(|| {
         Rejection::invalid("--warn-before is set, but the run has no time limit")
             .hint("add --time-limit 2h")
     })?;

@@ -6,7 +6,7 @@ use axum::extract::Query;
 use coordinator_core::state::State as Replicated;
 use coordinator_tracking::AuditFilter;
 use platform_proto::http::{AuditHead, AuditPage, ReportWithGaps};
-use platform_spec::{OutboxBody, Role, user_actor, without_tenant};
+use platform_spec::{AuditEntry, OutboxBody, Role, UserName, user_actor, without_tenant};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -40,7 +40,7 @@ pub struct AuditQuery {
     limit: Option<u32>,
 }
 
-/// GET /v1/audit. Platform administrators see all entries, others their own.
+/// GET /v1/audit. Platform administrators and auditors see all entries, others their own.
 pub async fn page(
     Call { app, identity }: Call,
     Query(query): Query<AuditQuery>,
@@ -50,7 +50,7 @@ pub async fn page(
         return Err(ApiError::invalid(format!("limit {limit} is out of range"))
             .allowed(format!("1 to {MAX_PAGE_SIZE}")));
     }
-    let sees_all = identity.role.includes(Role::PlatformAdmin);
+    let sees_all = identity.role.includes(Role::Auditor);
     let filter = AuditFilter {
         after: query.after,
         before: query.before,
@@ -89,7 +89,13 @@ pub async fn page(
         let (sequence, hash) = state.audit_head_through(stored);
         (waiting.count() as u64, sequence, hash.to_owned())
     });
-    let entries = app.tracking.audit(&filter, limit).await?;
+    let mut entries = app.tracking.audit(&filter, limit).await?;
+    let redacted = if identity.role == Role::Auditor {
+        redact(&mut entries)
+    } else {
+        Vec::new()
+    };
+
     let head = AuditHead {
         sequence,
         hash,
@@ -98,9 +104,29 @@ pub async fn page(
     let page = AuditPage {
         entries,
         waiting,
+        redacted,
         head: sees_all.then_some(head),
     };
     app.with_gaps(query.since_us.unwrap_or(0), page).await
+}
+
+/// Withholds the details that may contain code or credentials: the command line of an exec session, and URLs with a
+/// query. Returns the numbers of those that matched their hash, so that a changed entry still fails verification.
+fn redact(entries: &mut [AuditEntry]) -> Vec<u64> {
+    let has_query = |text: &str| {
+        text.split_once("://")
+            .is_some_and(|(_, rest)| rest.contains('?'))
+    };
+    let mut intact = Vec::new();
+    for entry in entries {
+        if entry.action == "run.enter" || entry.detail.split('"').any(has_query) {
+            if entry.expected_hash() == entry.hash {
+                intact.push(entry.sequence);
+            }
+            entry.detail = r#"{"redacted":true}"#.to_owned();
+        }
+    }
+    intact
 }
 
 /// Returns the audit log actors (such as `user:ana@nlp`) for a name. A bare user name matches in every tenant.
@@ -112,17 +138,16 @@ fn actors(state: &Replicated, requested: &str) -> Vec<String> {
             matches.insert(actor);
         }
     }
-    // An SSO user can change tenants, and no token records the previous tenants, so match the user in every tenant.
-    for account in state
-        .accounts()
-        .filter(|one| requested.strip_prefix("user:") == Some(one.user.as_str()))
+    // No token records a person's further tenants, or the previous tenants of an SSO user.
+    if let Some(user) = requested
+        .strip_prefix("user:")
+        .and_then(|name| UserName::new(name).ok())
     {
-        matches.extend(
-            state
-                .tenants()
-                .keys()
-                .map(|tenant| user_actor(&account.user, tenant)),
-        );
+        let has_account = state.account(&user).is_ok();
+        let tenants = state.tenants().keys();
+        let tenants =
+            tenants.filter(|tenant| has_account || state.home_tenant(&user, tenant).is_some());
+        matches.extend(tenants.map(|tenant| user_actor(&user, tenant)));
     }
     matches.into_iter().collect()
 }
@@ -143,11 +168,53 @@ fn own_actors(
             identity.user,
             identity.role.as_str()
         ))
-        .allowed(format!("{own}, or role platform-admin")));
+        .allowed(format!("{own}, or role platform-admin or auditor")));
     }
     // Old entries name the user without a tenant, so include them only if no other tenant has a user of this name.
     let legacy = identity
         .has_unique_name(state)
         .then(|| unqualified.to_owned());
     Ok(legacy.into_iter().chain([own]).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(sequence: u64, action: &str, detail: &str) -> AuditEntry {
+        let mut entry = AuditEntry {
+            sequence,
+            at_us: 0,
+            actor: "user:ana@nlp".to_owned(),
+            action: action.to_owned(),
+            subject: "run-1".to_owned(),
+            detail: detail.to_owned(),
+            previous: String::new(),
+            hash: String::new(),
+        };
+        entry.hash = entry.expected_hash();
+        entry
+    }
+
+    #[test]
+    fn redacts_commands_and_queries_but_never_vouches_for_a_changed_entry() {
+        let mut entries = [
+            entry(1, "run.enter", r#"{"purpose":"echo private"}"#),
+            entry(
+                2,
+                "run.submit",
+                r#"{"source":"https://data.example/a?k=private"}"#,
+            ),
+            entry(3, "run.submit", r#"{"source":"s3://a/b","name":"why?"}"#),
+            entry(4, "run.enter", "private"),
+        ];
+        entries[3].actor = "user:ben@nlp".to_owned();
+
+        assert_eq!(redact(&mut entries), [1, 2]);
+        assert!(
+            entries
+                .iter()
+                .all(|entry| !entry.detail.contains("private"))
+        );
+    }
 }

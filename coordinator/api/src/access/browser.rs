@@ -88,18 +88,19 @@ pub async fn link_to_workspace(
 ) -> Result<Json<BrowserLink>, ApiError> {
     identity.require(Role::Member)?;
     let (tenant, user) = (&identity.tenant, &identity.user);
-    let is_live = app.driver.read(|state| {
+    let live_run = app.driver.read(|state| {
         let workspace = state.workspace(tenant, user, &name)?;
-        Some(state.workspace_run(workspace).is_some())
+        Some(state.workspace_run(workspace).map(|run| run.id))
     });
-    match is_live {
+    match live_run {
         None => Err(
             ApiError::not_found(format!("{user} has no workspace {name}"))
                 .hint("list your workspaces with: platform dev list"),
         ),
-        Some(false) => Err(ApiError::invalid(format!("workspace {name} is stopped"))
+        Some(None) => Err(ApiError::invalid(format!("workspace {name} is stopped"))
             .hint(format!("start it with: platform dev {name}"))),
-        Some(true) => {
+        Some(Some(run)) => {
+            app.check_run_within_token_limits(&identity, run)?;
             let path = workspace_path(tenant.as_str(), user.as_str(), &name);
             create_link(&app, &identity, Traffic::workspaces_url, &path).await
         }
@@ -122,7 +123,7 @@ async fn create_link(
     })?;
     let expires_us = now_us() + SESSION_TTL_US;
     let mac = session_mac(app, identity, path, expires_us);
-    let cookie = format!("{expires_us}.{mac}.{}", identity.token);
+    let cookie = format!("{expires_us}.{mac}.{}", identity.credential_id());
     let code = join_secret()?;
     app.browser_links.insert(code.clone(), cookie, LINK_TTL);
     Ok(Json(BrowserLink {

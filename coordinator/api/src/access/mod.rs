@@ -5,6 +5,7 @@ pub mod browser;
 pub mod inference;
 pub mod invitations;
 pub mod logins;
+pub mod memberships;
 pub mod offboarding;
 pub(crate) mod routes;
 pub mod secrets;

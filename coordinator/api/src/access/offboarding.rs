@@ -62,9 +62,34 @@ fn find_tenant(
             .map(|token| token.tenant.as_str())
             .collect(),
     };
+    let granted = state
+        .granted_memberships()
+        .filter(|(member, _)| *member == user);
+    let further: Vec<&TenantName> = granted.map(|(_, tenant)| tenant).collect();
+    tenants.extend(further.iter().map(|tenant| tenant.as_str()));
     tenants.retain(|tenant| {
         identity.may_see_named(tenant) && requested.is_none_or(|requested| requested == *tenant)
     });
+
+    // Removal from the home tenant ends a membership too, but not the tokens that others created in that tenant.
+    for tenant in further {
+        let has_home = state
+            .home_tenant(user, tenant)
+            .is_some_and(|home| tenants.contains(home.as_str()));
+        let mut tokens = state
+            .tokens_of(user)
+            .filter(|token| token.tenant == *tenant && !token.revoked);
+        if has_home
+            && tokens.all(|token| {
+                token
+                    .granted_by()
+                    .is_some_and(|grantor| grantor.user == *user)
+            })
+        {
+            tenants.remove(tenant.as_str());
+        }
+    }
+
     match Vec::from_iter(tenants).as_slice() {
         [tenant] => Ok(TenantName::new(tenant)?),
         [] => {
@@ -147,6 +172,12 @@ fn report(
     AccessRevoked {
         user: user.to_string(),
         tenant: tenant.to_string(),
+        remains_in: state
+            .home_tenant(user, tenant)
+            .filter(|home| {
+                state.account(user).is_err() && state.role_of(user, home, now_us).is_some()
+            })
+            .map(ToString::to_string),
         tokens: revoked
             .into_iter()
             .map(|token| TokenView {

@@ -1,8 +1,8 @@
 //! The HTTP operations for logins, tokens, secrets and the audit log.
 
 use super::{
-    audit, browser, inference, invitations, logins, offboarding, secrets, sessions, sso, tokens,
-    users,
+    audit, browser, inference, invitations, logins, memberships, offboarding, secrets, sessions,
+    sso, tokens, users,
 };
 use crate::server::operations::Access::{Anyone, Gateways, Open, Owner, Tenant};
 use crate::server::operations::{Routes, routes};
@@ -61,6 +61,9 @@ pub(crate) fn authenticated_routes() -> Routes {
         renew_token = POST "/v1/tokens/{token}/renew", Owner => tokens::renew_token;
         /// Revoke an access token
         revoke_token = DELETE "/v1/tokens/{token}", Owner => tokens::revoke_token;
+        /// Add a person to a further tenant, or change their role there
+        /// For people without SSO. Revoking their access to that tenant ends the membership.
+        grant_membership = PUT "/v1/people/{user}/tenants/{tenant}", Anyone(PlatformAdmin) => memberships::grant;
         /// Revoke all of a user's access
         /// Revokes their tokens, sessions and invitations, pauses their schedules and removes their notification channels.
         revoke_access = DELETE "/v1/people/{user}/access", Tenant(TenantAdmin) => offboarding::revoke;
@@ -76,7 +79,7 @@ pub(crate) fn authenticated_routes() -> Routes {
         /// Revoke the tokens of an SSO account
         revoke_account = POST "/v1/accounts/revoke", Anyone(PlatformAdmin) => sso::revoke;
         /// Read the audit log
-        /// Platform administrators see all entries, others their own.
+        /// Platform administrators and auditors see all entries, others their own.
         read_audit_log = GET "/v1/audit", Anyone(Viewer) => audit::page;
 
         Gateways:

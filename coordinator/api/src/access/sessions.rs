@@ -4,7 +4,7 @@
 //! all CORS preflight requests.
 
 use super::invitations::login;
-use crate::server::auth::{identify, request_secret};
+use crate::server::auth::{identify, request_secret, try_identify};
 use crate::server::schema::{DescribeResponse, OperationSchemas};
 use crate::server::session_codes::CODE_TTL;
 use crate::server::{ApiError, App, Call};
@@ -14,8 +14,10 @@ use axum::http::{HeaderMap, HeaderValue, Method, header};
 use axum::response::{IntoResponse, Response};
 use coordinator_core::commands::{Command, RevokeToken};
 use coordinator_services::credentials::secrets::join_secret;
-use platform_proto::http::{CONSOLE_HEADER, SESSION_COOKIE, SessionCode, SessionRequest, Whoami};
-use platform_spec::Role;
+use platform_proto::http::{
+    CONSOLE_HEADER, SESSION_COOKIE, SessionCode, SessionRequest, Whoami, credential_in,
+    split_credential,
+};
 
 /// Prefix of the tokens that SSO issues to the console. Only the console uses them, so signing out revokes them.
 pub const CONSOLE_PREFIX: &str = "plt_web_";
@@ -68,12 +70,15 @@ pub async fn begin(
     Json(request): Json<SessionRequest>,
 ) -> Result<WithCookie<Json<Whoami>>, ApiError> {
     let code = request.code.as_deref();
-    if code.is_none() && request.token.is_none() {
+    let is_switch = request.tenant.is_some() && code.is_none();
+    let current = request_secret(&Method::POST, &headers).filter(|_| is_switch);
+    let token = request.token.or(current.map(str::to_owned));
+    if code.is_none() && token.is_none() {
         return Err(ApiError::invalid(
             "a token or a one-time login code is required",
         ));
     }
-    let secret = request.token.or_else(|| app.session_codes.take(code?));
+    let secret = token.or_else(|| app.session_codes.take(code?));
     let unauthenticated = || {
         let credential = if code.is_some() {
             "the link"
@@ -87,9 +92,13 @@ pub async fn begin(
         )
         .hint("get a new link with: platform open")
     };
-    let secret = secret.ok_or_else(unauthenticated)?;
-    let identity = identify(&app, &secret, coordinator_driver::now_us());
-    let identity = identity.filter(|identity| identity.role.includes(Role::Viewer));
+    let mut secret = secret.ok_or_else(unauthenticated)?;
+    if let Some(tenant) = &request.tenant {
+        secret = credential_in(&secret, tenant);
+    }
+
+    let identity = try_identify(&app, &secret, coordinator_driver::now_us())?;
+    let identity = identity.filter(|identity| identity.role.is_user_role());
     let identity = identity.ok_or_else(unauthenticated)?;
     let cookie = cookie(&app, &secret, console_path(&headers), "")?;
     Ok(WithCookie(cookie, login(Call { app, identity }).await?))
@@ -103,9 +112,13 @@ pub async fn end(
 ) -> Result<WithCookie<()>, ApiError> {
     let secret =
         request_secret(&method, &headers).filter(|secret| secret.starts_with(CONSOLE_PREFIX));
-    if let Some(identity) =
-        secret.and_then(|secret| identify(&app, secret, coordinator_driver::now_us()))
-    {
+    if let Some(identity) = secret.and_then(|secret| {
+        identify(
+            &app,
+            split_credential(secret).0,
+            coordinator_driver::now_us(),
+        )
+    }) {
         let id = identity.token.clone();
         app.propose(&identity, None, Command::RevokeToken(RevokeToken { id }))
             .await?;
@@ -118,11 +131,10 @@ pub async fn end(
 
 /// POST /v1/session/codes. Creates a one-time code with which a browser can start a web console session.
 pub async fn create_code(
-    Call { app, identity }: Call,
+    Call { app, .. }: Call,
     method: Method,
     headers: HeaderMap,
 ) -> Result<Json<SessionCode>, ApiError> {
-    identity.require(Role::Viewer)?;
     let secret = request_secret(&method, &headers);
     let secret = secret.ok_or_else(|| ApiError::internal("the caller has no token"))?;
     let code = join_secret()?;

@@ -39,6 +39,11 @@ fn account_view(state: &State, account: &Account) -> AccountView {
         groups: account.groups.iter().cloned().collect(),
         tenant: account.tenant.to_string(),
         role: account.role.as_str().to_owned(),
+        further_tenants: state
+            .further_roles_of_account(account)
+            .into_iter()
+            .map(Into::into)
+            .collect(),
         active: account.active,
         renewable: account.sealed_refresh.is_some(),
         first_us: account.first_us,
@@ -58,7 +63,13 @@ fn affected_accounts(state: &State, settings: Option<&SignOnSettings>) -> Vec<Ac
     let changed = state.accounts().filter_map(|account| {
         let mut after = account.clone();
         after.apply_mapping(settings);
-        (after != *account).then(|| account_view(state, &after))
+        let further =
+            state.further_roles_of_groups(settings.filter(|_| after.active), &after.groups);
+        let is_changed = after != *account || further != state.further_roles_of_account(account);
+        is_changed.then(|| AccountView {
+            further_tenants: further.into_iter().map(Into::into).collect(),
+            ..account_view(state, &after)
+        })
     });
     changed.collect()
 }

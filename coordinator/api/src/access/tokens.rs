@@ -4,11 +4,12 @@ use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use axum::Json;
 use axum::extract::Path;
 use coordinator_core::access::{Grantor, Token};
+use coordinator_core::budgets::charge_micro;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::State;
 use coordinator_services::credentials::secrets::{hash_secret, token_id, token_secret};
 use platform_proto::http::{
-    TokenCreated, TokenList, TokenRenewal, TokenRequest, TokenView, Whoami,
+    TokenBudget, TokenCreated, TokenList, TokenRenewal, TokenRequest, TokenView, Whoami,
 };
 use platform_spec::{DEPLOYMENTS_LEVEL, INTEGRITY_LEVEL, Role, TenantName, UserName};
 
@@ -33,6 +34,12 @@ pub fn view(app: &App, state: &State, token: &Token) -> TokenView {
         suspended: token.is_active(now_us) && !state.is_valid(token, now_us),
         dependents: Vec::new(),
         actions: Vec::new(),
+        budget: state.token_budget(&token.id).map(|account| TokenBudget {
+            amount_micro: account.budget.amount_micro,
+            spent_micro: charge_micro(account.meter.spent(now_us)),
+            currency: state.policy().currency.clone(),
+        }),
+        max_gpu_milli: state.token_gpu_limit_milli(&token.id),
     }
 }
 
@@ -40,7 +47,7 @@ pub fn view(app: &App, state: &State, token: &Token) -> TokenView {
 fn required_role(role: Role) -> Role {
     match role {
         Role::Invitation => Role::TenantAdmin,
-        Role::Agent | Role::Gateway | Role::Provisioner => Role::PlatformAdmin,
+        Role::Auditor | Role::Agent | Role::Gateway | Role::Provisioner => Role::PlatformAdmin,
         role => role,
     }
 }
@@ -147,7 +154,9 @@ fn actions(
         .account(&token.user)
         .is_ok_and(|account| account.sessions.contains_key(hash));
     let is_renewable = token.expires_us.is_some() && token.role != Role::Invitation && !is_session;
-    let renew = (is_renewable && may_renew(identity, caller, token)).then_some("renew");
+    let is_limited = !state.limits_of_token(&identity.token).is_empty();
+    let renew =
+        (is_renewable && !is_limited && may_renew(identity, caller, token)).then_some("renew");
     let revoke = may_revoke(state, identity, caller, token).then_some("revoke");
     renew.into_iter().chain(revoke).map(str::to_owned).collect()
 }
@@ -159,8 +168,9 @@ pub async fn create_token(
 ) -> Result<Json<TokenCreated>, ApiError> {
     reject_run_token(&identity)?;
     let role = Role::parse(&request.role).ok_or_else(|| {
-        ApiError::invalid(format!("unknown role {:?}", request.role))
-            .allowed("viewer, member, tenant-admin, platform-admin, agent, gateway, provisioner")
+        ApiError::invalid(format!("unknown role {:?}", request.role)).allowed(
+            "viewer, member, tenant-admin, platform-admin, auditor, agent, gateway, provisioner",
+        )
     })?;
     let tenant = TenantName::new(&request.tenant)?;
     identity.require(required_role(role))?;
@@ -180,7 +190,16 @@ pub async fn create_token(
         ttl_ms: request.ttl_ms,
     };
     issue(&app, &identity, new, |hash, token| {
-        Command::CreateToken(commands::CreateToken { hash, token })
+        let create = commands::CreateToken { hash, token };
+        if request.budget_micro.is_none() && request.max_gpu_milli.is_none() {
+            return Command::CreateToken(create);
+        }
+
+        Command::CreateLimitedToken(commands::CreateLimitedToken {
+            create: Box::new(create),
+            budget_micro: request.budget_micro,
+            max_gpu_milli: request.max_gpu_milli,
+        })
     })
     .await
 }
@@ -339,6 +358,7 @@ pub async fn whoami(Call { app, identity }: Call) -> Json<Whoami> {
     });
     let tenants = identity.visible_tenants().filter(|all| all.len() > 1);
     Json(Whoami {
+        memberships: identity.membership_views(),
         user: identity.user.to_string(),
         tenant: identity.tenant.to_string(),
         role: identity.role.as_str().to_owned(),

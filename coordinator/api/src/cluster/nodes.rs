@@ -1,6 +1,6 @@
 //! Handlers to list, cordon, drain and give up nodes, and to quarantine and release their devices.
 
-use super::convert::{health, node};
+use super::convert::{health, node, reservation};
 use crate::server::{ApiError, App, Call, IdempotencyKey};
 use axum::Json;
 use axum::extract::{Path, State};
@@ -38,8 +38,14 @@ fn find<'a>(state: &'a Replicated, name: &NodeName) -> Result<&'a Node, ApiError
 
 fn view(app: &App, name: &NodeName) -> Result<NodeView, ApiError> {
     let seen = app.agent_sessions.node_telemetry(name);
-    app.driver
-        .read(|state| Ok(node::node_view(find(state, name)?, seen.as_ref())))
+    app.driver.read(|state| {
+        let node = find(state, name)?;
+        Ok(node::node_view(
+            node,
+            seen.as_ref(),
+            reservation::of_node(state, node),
+        ))
+    })
 }
 
 /// GET /v1/nodes. Lists all nodes.
@@ -52,6 +58,7 @@ pub async fn list(State(app): State<App>) -> Json<NodeList> {
                     app.agent_sessions
                         .node_telemetry(&node.description.name)
                         .as_ref(),
+                    reservation::of_node(state, node),
                 )
             })
             .collect()

@@ -7,10 +7,11 @@ use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use axum::Json;
 use axum::extract::Path;
 use coordinator_admission::runs::unknown_pool;
+use coordinator_admission::{Rejection, RejectionKind};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::State;
 use platform_proto::http::{PoolList, PoolRequest, PoolView};
-use platform_spec::{Pool, PoolName, PoolOrder, Role};
+use platform_spec::{Pool, PoolName, PoolOrder, QUOTAS_LEVEL, Role};
 use std::collections::BTreeMap;
 
 fn pool_view(app: &App, state: &State, identity: &Identity, pool: &Pool) -> PoolView {
@@ -36,6 +37,7 @@ fn pool_view(app: &App, state: &State, identity: &Identity, pool: &Pool) -> Pool
         description: pool.description.clone(),
         order: pool.order.as_str().to_owned(),
         age_bound_ms: (pool.order != PoolOrder::Fifo).then_some(pool.age_bound_ms),
+        max_time_limit_ms: pool.max_time_limit_ms,
         nodes: nodes.iter().filter(|node| node.has_agent()).count() as u64,
         gpu_milli: devices.values().sum::<u64>() * 1000,
         devices,
@@ -72,6 +74,14 @@ pub async fn set(
 ) -> Result<Json<PoolView>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
     let pool = PoolName::new(&pool)?;
+    // The maximum is set by a second command, which must not fail after the first one.
+    if request.max_time_limit_ms.is_some() && !app.supports(QUOTAS_LEVEL) {
+        let message = "a maximum time limit needs a newer version on every coordinator";
+        return Err(Rejection::new(RejectionKind::Conflict, message)
+            .hint("finish the upgrade first")
+            .into());
+    }
+
     let set_pool = commands::SetPool {
         pool: pool.clone(),
         description: request.description,
@@ -102,6 +112,15 @@ pub async fn set(
         }
     };
     app.propose(&identity, key.validate()?, command).await?;
+
+    if let Some(max_ms) = request.max_time_limit_ms {
+        let command = Command::SetMaxTimeLimit(commands::SetMaxTimeLimit {
+            pool: pool.clone(),
+            max_time_limit_ms: (max_ms > 0).then_some(max_ms),
+        });
+        app.propose(&identity, None, command).await?;
+    }
+
     app.driver.read(|state| match state.pools().get(&pool) {
         Some(pool) => Ok(Json(pool_view(&app, state, &identity, pool))),
         None => Err(unknown_pool(pool.as_str(), state.pools()).into()),

@@ -36,7 +36,8 @@ pub async fn quota(
 ) -> Result<Json<QuotaPreview>, ApiError> {
     identity.require(Role::TenantAdmin)?;
     let change = change_from_http(&request)?;
-    app.driver.read(|state| authorize_quota(state, &identity, &change))?;
+    app.driver
+        .read(|state| authorize_quota(state, &identity, &change))?;
 
     let command = Command::SetQuota(change.clone());
     let copy = app.driver.read(State::live_copy);
@@ -49,7 +50,10 @@ pub async fn quota(
         replay_error: None,
     };
     if preview.effect.rejection.is_none() {
-        let changes = ProposedChanges { quotas: vec![change], ..ProposedChanges::default() };
+        let changes = ProposedChanges {
+            quotas: vec![change],
+            ..ProposedChanges::default()
+        };
         let with_change = move |baseline: &State| propose(baseline.clone(), &changes);
         // A quota can be changed while the database is down, so the preview must work too.
         match Box::pin(replay_recent(&app, with_change)).await {
@@ -138,7 +142,10 @@ fn group_by_outcome(effects: &Effects) -> Vec<AffectedRuns> {
 }
 
 /// Replays recent runs on today's settings, and on the state that `change` makes of them.
-pub(super) async fn replay_recent(app: &App, change: impl Fn(&State) -> Result<State, Rejection> + Clone + Send + 'static) -> Result<WaitReplay, ApiError> {
+pub(super) async fn replay_recent(
+    app: &App,
+    change: impl Fn(&State) -> Result<State, Rejection> + Clone + Send + 'static,
+) -> Result<WaitReplay, ApiError> {
     let until_us = now_us();
     for days in REPLAY_DAYS {
         let since_us = until_us.saturating_sub(days * DAY_US);

@@ -2,12 +2,12 @@
 
 use super::{
     admin_token, bucket, ca, database_move, demo, members, nodes, notifications, pools, previews,
-    settings, storage, storage_space, volumes,
+    quotas, reservations, settings, settings_file, storage, storage_space, volumes,
 };
 use crate::server::operations::Access::{Anyone, Certified, Gateways, Open, Tenant};
 use crate::server::operations::{Routes, routes};
 use crate::server::paths;
-use platform_spec::Role::{PlatformAdmin, Viewer};
+use platform_spec::Role::{PlatformAdmin, TenantAdmin, Viewer};
 
 pub(crate) fn authenticated_routes() -> Routes {
     routes! {
@@ -58,6 +58,14 @@ pub(crate) fn authenticated_routes() -> Routes {
         /// Give up a lost node, so that its runs can start elsewhere
         /// Do this only if the node is certainly off: it may still execute the runs.
         give_up_node = POST "/v1/nodes/{node}/give-up", Anyone(PlatformAdmin) => nodes::give_up;
+        /// List current and future reservations
+        list_reservations = GET "/v1/reservations", Anyone(Viewer) => reservations::list;
+        /// Reserve nodes for maintenance, or GPUs for a tenant
+        create_reservation = POST "/v1/reservations", Anyone(PlatformAdmin) => reservations::create;
+        /// Show a reservation with the runs on its GPUs
+        show_reservation = GET "/v1/reservations/{reservation}", Anyone(Viewer) => reservations::show;
+        /// Cancel a reservation, or end it early
+        delete_reservation = DELETE "/v1/reservations/{reservation}", Anyone(PlatformAdmin) => reservations::delete;
 
         Tenants:
         /// List tenants
@@ -74,10 +82,14 @@ pub(crate) fn authenticated_routes() -> Routes {
         /// List quotas with their current use
         list_quotas = GET "/v1/quotas", Anyone(Viewer) => settings::quotas;
         /// Set or remove a quota
-        set_quota = PUT "/v1/quotas", Anyone(PlatformAdmin) => settings::set_quota;
+        /// A tenant administrator can only divide their tenant's quota among the tenants below it.
+        set_quota = PUT "/v1/quotas", Anyone(TenantAdmin) => settings::set_quota;
+        /// Change a tenant's limits on users, CPUs and memory
+        /// A tenant administrator cannot raise or remove the limits of their own tenant.
+        set_usage_limits = PUT "/v1/quotas/limits", Tenant(TenantAdmin) => quotas::limits::set;
         /// Simulate setting or removing a quota
         /// Returns the effect on live runs, and on the waits of recent runs.
-        preview_quota = POST "/v1/quotas/preview", Anyone(PlatformAdmin) => previews::quota;
+        preview_quota = POST "/v1/quotas/preview", Anyone(TenantAdmin) => previews::quota;
         /// List pools
         list_pools = GET "/v1/pools", Anyone(Viewer) => pools::list;
         /// Create or change a pool
@@ -90,6 +102,12 @@ pub(crate) fn authenticated_routes() -> Routes {
         set_volume = PUT "/v1/volumes/{volume}", Anyone(PlatformAdmin) => volumes::set;
         /// Delete a volume, but not its files
         delete_volume = DELETE "/v1/volumes/{volume}", Anyone(PlatformAdmin) => volumes::delete;
+        /// Export the settings as TOML
+        export_settings = GET "/v1/settings", Anyone(PlatformAdmin) => settings_file::handlers::export;
+        /// Apply a settings file
+        ///
+        /// Makes all of the file's changes, or none. The message of an error in the file starts with its line.
+        apply_settings = PUT "/v1/settings", Anyone(PlatformAdmin) => settings_file::handlers::apply;
         /// Show the policy
         show_policy = GET "/v1/policy", Anyone(Viewer) => settings::policy;
         /// Replace the policy

@@ -1,7 +1,9 @@
 //! Handlers for tenants, quotas and the policy.
 
 use super::convert::quota;
+use super::quotas::{delegation, users};
 use crate::access::sso;
+use crate::costs::owned_tags;
 use crate::costs::revisions::Precondition;
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use axum::Json;
@@ -24,8 +26,11 @@ const MAX_POLICY_TEST_RUNS: usize = 10_000;
 
 fn tenant_view(state: &Replicated, identity: &Identity, name: &TenantName) -> TenantView {
     let tenant = state.tenants().get(name);
+    let tags = state.owned_tags(name);
     TenantView {
         name: name.to_string(),
+        owns: owned_tags::texts(&tags),
+        foreign_tag_uses: owned_tags::foreign_uses(state, identity, name, &tags),
         created_us: tenant.map_or(0, |tenant| tenant.created_us),
         parent: tenant
             .and_then(|tenant| tenant.parent.as_ref())
@@ -116,6 +121,9 @@ pub async fn set_tenant(
         return app.driver.read(|state| {
             state.check_tenant_change(&tenant, &parent, request.weight)?;
             let mut view = tenant_view(state, &identity, &tenant);
+            let tags = owned_tags::after_change(state, &tenant, &request)?;
+            view.owns = owned_tags::texts(&tags);
+            view.foreign_tag_uses = owned_tags::foreign_uses(state, &identity, &tenant, &tags);
             view.weight = request.weight.unwrap_or(view.weight);
             if parent != ParentChange::Keep {
                 view.parent = request.parent;
@@ -123,6 +131,8 @@ pub async fn set_tenant(
             Ok(Json(view))
         });
     }
+
+    owned_tags::change(&app, &identity, &tenant, &parent, &request).await?;
     let command = Command::SetTenant(commands::SetTenant {
         tenant: tenant.clone(),
         parent,
@@ -176,20 +186,20 @@ async fn set_exception(
 }
 
 /// GET /v1/quotas. Lists the tenants' GPU quotas with their current usage.
-pub async fn quotas(State(app): State<App>) -> Json<QuotaList> {
+pub async fn quotas(Call { app, identity }: Call) -> Json<QuotaList> {
     Json(app.driver.read(|state| {
-        QuotaList {
-            quotas: state
-                .tenants()
-                .keys()
-                .flat_map(|tenant| {
-                    state
-                        .pools()
-                        .keys()
-                        .flat_map(move |pool| quota::quota_views(state, tenant, pool))
-                })
-                .collect(),
+        let mut quotas = Vec::new();
+        for tenant in state.tenants().keys() {
+            quotas.extend(
+                state
+                    .pools()
+                    .keys()
+                    .flat_map(|pool| quota::quota_views(state, tenant, pool)),
+            );
         }
+
+        users::add_users(state, &identity, &mut quotas);
+        QuotaList { quotas }
     }))
 }
 
@@ -200,8 +210,11 @@ pub async fn set_quota(
     key: IdempotencyKey,
     Json(request): Json<QuotaRequest>,
 ) -> Result<Json<QuotaView>, ApiError> {
-    identity.require(Role::PlatformAdmin)?;
+    identity.require(Role::TenantAdmin)?;
     let change = quota::change_from_http(&request)?;
+    app.driver
+        .read(|state| delegation::authorize_quota(state, &identity, &change))?;
+
     if request.dry_run {
         // The dry run makes many scheduling passes, so run it on a copy of the state to avoid blocking requests.
         let (view, copy) = app.driver.read(|state| {
@@ -218,7 +231,7 @@ pub async fn set_quota(
         let preempts = app.driver.read(|state| {
             preempts
                 .into_iter()
-                .map(|preemption| quota::preempted_view(state, preemption))
+                .map(|preemption| quota::preempted_view(state, &identity, preemption))
                 .collect()
         });
         return Ok(Json(QuotaView {

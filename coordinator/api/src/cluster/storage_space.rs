@@ -9,6 +9,7 @@ use platform_spec::storage::StorageChange;
 use std::time::Duration;
 
 const MAX_PAUSE_MS: u64 = 24 * 3_600_000;
+const MAX_PAUSE_NAME_BYTES: usize = 1_024;
 
 /// POST /v1/storage/gc. Deletes the files that nothing refers to.
 pub async fn collect(
@@ -29,6 +30,12 @@ pub async fn pause(
     Json(pause): Json<GcPause>,
 ) -> Result<Json<GcPause>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
+    if pause.name.len() > MAX_PAUSE_NAME_BYTES {
+        return Err(
+            ApiError::invalid(format!("a name of {} bytes is too long", pause.name.len()))
+                .allowed(format!("at most {MAX_PAUSE_NAME_BYTES} bytes")),
+        );
+    }
     if pause.duration_ms > MAX_PAUSE_MS {
         return Err(
             ApiError::invalid(format!("a pause of {} ms is too long", pause.duration_ms))

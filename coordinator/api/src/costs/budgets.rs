@@ -10,20 +10,55 @@ use coordinator_core::budgets::{BudgetAccount, BudgetScope};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::State as Replicated;
 use platform_proto::http::{BudgetList, BudgetRequest, BudgetView};
-use platform_spec::{Role, TenantName, WorkloadSpec};
+use platform_spec::{Role, TenantName, UserName, WorkloadSpec};
+use std::collections::BTreeSet;
 
-/// Users may read the budgets that apply to them: all cost tag budgets, and those of their tenant and its ancestors.
+/// Users may read the budgets that apply to them: their own, all cost tags', and their tenant's and its ancestors'.
 /// Tenant administrators also see descendant tenants, and platform administrators see all.
 fn may_see(state: &Replicated, identity: &Identity, account: &BudgetAccount) -> bool {
     match &account.budget.scope {
-        _ if identity.role.includes(Role::PlatformAdmin) => true,
+        _ if identity.role.includes(Role::Auditor) => true,
         BudgetScope::Tag { .. } => true,
+        BudgetScope::User { tenant, user } => {
+            let is_users_service = || {
+                identity.tenant == *tenant
+                    && state
+                        .spender_of(&identity.user, &identity.token)
+                        .is_some_and(|spender| spender.person == *user)
+            };
+            is_user_or_admin(identity, user, tenant) || is_users_service()
+        }
+        BudgetScope::Token(id) => state.token(id).is_ok_and(|token| {
+            identity.owns(&token.user, &token.tenant)
+                || is_user_or_admin(identity, state.person_of(token), &token.tenant)
+        }),
         BudgetScope::Tenant(tenant) => {
             identity.may_see(tenant)
                 || tenant_and_ancestors(state.tenants(), &identity.tenant)
                     .any(|ancestor| ancestor.name == *tenant)
         }
     }
+}
+
+fn is_user_or_admin(identity: &Identity, user: &UserName, tenant: &TenantName) -> bool {
+    identity.owns(user, tenant)
+        || (identity.role.includes(Role::TenantAdmin) && identity.may_see(tenant))
+}
+
+/// Returns the ids of the tokens that are active or have live runs. A CI system leaves many others behind.
+fn tokens_in_use(state: &Replicated) -> BTreeSet<&String> {
+    let now_us = coordinator_driver::now_us();
+    let active = state
+        .tokens()
+        .values()
+        .filter(|token| token.is_active(now_us))
+        .map(|token| &token.id);
+    let of_runs = state
+        .live()
+        .iter()
+        .filter_map(|id| state.runs().get(id)?.spec.spender.as_ref())
+        .flat_map(|spender| &spender.limited_tokens);
+    active.chain(of_runs).collect()
 }
 
 pub fn view(state: &Replicated, account: &BudgetAccount) -> BudgetView {
@@ -70,9 +105,13 @@ fn show(app: &App, identity: &Identity, name: &str) -> Result<Json<BudgetView>, 
 /// GET /v1/budgets. Lists the spending budgets that the caller may see.
 pub async fn list(Call { app, identity }: Call) -> Json<BudgetList> {
     Json(app.driver.read(|state| {
+        let tokens = tokens_in_use(state);
         BudgetList {
             budgets: state
                 .budgets()
+                .filter(|account| {
+                    !account.budget.scope.is_token() || tokens.contains(&account.budget.name)
+                })
                 .filter(|account| may_see(state, &identity, account))
                 .map(|account| view(state, account))
                 .collect(),
@@ -80,7 +119,7 @@ pub async fn list(Call { app, identity }: Call) -> Json<BudgetList> {
     }))
 }
 
-/// PUT /v1/budgets/{budget}. Creates or replaces the spending budget of a tenant or cost tag.
+/// PUT /v1/budgets/{budget}. Creates or replaces the spending budget of a tenant, cost tag or user.
 pub async fn set(
     Call { app, identity }: Call,
     Path(name): Path<String>,

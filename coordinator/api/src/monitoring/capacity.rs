@@ -95,7 +95,9 @@ fn record_queues(state: &State, now_us: u64) {
             .get(pool)
             .into_iter()
             .flat_map(|tenants| tenants.values());
-        let positions = tenants.flat_map(BTreeMap::values).flatten();
+        let positions = tenants
+            .flat_map(BTreeMap::values)
+            .flat_map(|queue| queue.iter());
         let since_us = positions
             .filter_map(|position| state.runs().get(&position.run()))
             .chain(awaiting_host(state, pool))

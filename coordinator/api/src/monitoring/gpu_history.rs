@@ -83,7 +83,7 @@ pub async fn show(
         sums.add_interval(
             Some(key),
             (row.start_us, row.end_us),
-            row.share_milli,
+            row.gpu_milli(),
             |step| &mut step.allocated_milli_us,
         );
     };

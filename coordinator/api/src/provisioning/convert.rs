@@ -11,7 +11,7 @@ use platform_proto::http::{
 use platform_spec::PoolName;
 use std::collections::BTreeSet;
 
-const DEFAULT_IDLE_TIMEOUT_MS: u64 = 60_000;
+pub const DEFAULT_IDLE_TIMEOUT_MS: u64 = 60_000;
 
 /// Applies a request to a pool's current settings, or else to the defaults.
 pub fn settings(

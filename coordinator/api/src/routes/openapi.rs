@@ -1,6 +1,7 @@
 //! Generates the OpenAPI 3.1 document from the route table and handler types, so that it matches the code.
 
 use crate::server::operations::{Access, Describe, Operation};
+use crate::server::paths::admits_auditors;
 use crate::server::schema::OperationSchemas;
 use platform_proto::http::ErrorBody;
 use platform_spec::renamed_fields::RENAMED_FIELDS;
@@ -13,7 +14,8 @@ pub(crate) const ABOUT: &str = "\
 Every request needs an access token in the header `Authorization: Bearer TOKEN`. `platform tokens create` makes one. \
 Every operation names the lowest role that may call it. The roles are `viewer`, `member`, `tenant-admin` and \
 `platform-admin`, and each may do what the ones before it may. Administrators of a tenant also administer the tenants \
-below it.
+below it. An `auditor` may call only the operations that name that role. A person in several tenants chooses one by \
+sending `TOKEN@TENANT` as the token.
 
 A field's suffix gives its unit. Fields that end with `_us` are microseconds, and as a time microseconds since the \
 Unix epoch. `_ms` stands for milliseconds, `_mib` for MiB, `_milli` for thousandths (1500 are one and a half GPUs), \
@@ -105,7 +107,7 @@ fn operation_object(operation: &Operation, types: OperationSchemas<'_>) -> Value
     let parameters: Vec<Value> = path.chain(types.parameters).collect();
     let mut text = operation.text.iter().map(|line| line.trim());
     let summary = text.next().unwrap_or_default();
-    let access = format!("Access: {}.", access(operation.access));
+    let access = format!("Access: {}.", access(operation));
     let details = text.chain([access.as_str()]);
     let mut responses = types.responses;
     let error = json!({"$ref": "#/components/responses/Error"});
@@ -145,8 +147,11 @@ fn security(access: Access) -> Value {
     }
 }
 
-pub(crate) fn access(access: Access) -> String {
-    match access {
+pub(crate) fn access(operation: &Operation) -> String {
+    match operation.access {
+        Access::Anyone(role) if admits_auditors(operation.method, operation.path) => {
+            format!("`{}` or `auditor`", role.as_str())
+        }
         Access::Anyone(role) => format!("`{}`", role.as_str()),
         Access::Tenant(role) => format!("`{}` of the tenant", role.as_str()),
         Access::Owner => "the resource's owner, or `tenant-admin` of the tenant".to_owned(),
@@ -207,6 +212,7 @@ fn path_parameter(name: &str) -> (&'static str, Vec<&'static str>) {
         }
         "secret" => "Name of the secret.",
         "view" => "Id of the saved view.",
+        "reservation" => "Name of the reservation.",
         "volume" => "Name of the volume.",
         "workspace" => "Name of the workspace.",
         "job" => "Name of the job.",

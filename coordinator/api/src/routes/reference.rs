@@ -44,7 +44,7 @@ pub fn reference() -> String {
             let object = &document["paths"][operation.path][operation.method.to_lowercase()];
             let body = content(&object["requestBody"]);
             let response = content(&object["responses"]["200"]);
-            let access = access(operation.access);
+            let access = access(&operation);
             let mut lines = operation.text.iter().map(|line| line.trim());
             let summary = lines.next().unwrap_or_default();
             let text = lines.fold(format!("{summary}."), |text, line| text + " " + line);
@@ -95,24 +95,45 @@ fn add_types(
             continue;
         }
         let schema = &schemas[name.as_str()];
-        let _ = write!(
-            page,
-            "\n### {name}\n\n{}\n\n| field | type | |\n|---|---|---|\n",
-            text(&schema["description"])
-        );
-        let required = schema["required"].as_array();
-        // Show defaults only for request types, which are recognizable because they deny unknown fields.
-        let is_request = schema["additionalProperties"] == false;
-        let fields = schema["properties"].as_object().into_iter().flatten();
-        for (field, schema) in fields.filter(|(_, schema)| schema["deprecated"] != true) {
-            let is_required = required.is_some_and(|names| names.iter().any(|name| name == field));
-            let mut description = text(&schema["description"]).to_owned();
-            if is_request {
-                description += &format_default(schema);
-            }
-            add_row(page, field, schema, &description, is_required);
+        let _ = writeln!(page, "\n### {name}\n\n{}", text(&schema["description"]));
+        let variants = schema["oneOf"].as_array().or(schema["anyOf"].as_array());
+        if schema["properties"].is_object() {
+            add_fields(page, schema);
+        } else if variants.is_none() {
+            let _ = writeln!(page, "\nValue: {}.", format_type(schema));
+        }
+        if let Some(variants) = variants {
+            add_variants(page, variants);
         }
         find_types(schema, &mut used);
+    }
+}
+
+fn add_fields(page: &mut String, schema: &Value) {
+    page.push_str("\n| field | type | |\n|---|---|---|\n");
+    let required = schema["required"].as_array();
+    // Show defaults only for request types, which are recognizable because they deny unknown fields.
+    let is_request = schema["additionalProperties"] == false;
+    let fields = schema["properties"].as_object().into_iter().flatten();
+    for (field, schema) in fields.filter(|(_, schema)| schema["deprecated"] != true) {
+        let is_required = required.is_some_and(|names| names.iter().any(|name| name == field));
+        let mut description = text(&schema["description"]).to_owned();
+        if is_request {
+            description += &format_default(schema);
+        }
+        add_row(page, field, schema, &description, is_required);
+    }
+}
+
+fn add_variants(page: &mut String, variants: &[Value]) {
+    page.push_str("\n| value | |\n|---|---|\n");
+    for variant in variants {
+        let _ = writeln!(
+            page,
+            "| {} | {} |",
+            format_type(variant),
+            text(&variant["description"])
+        );
     }
 }
 
@@ -179,6 +200,15 @@ fn format_type(schema: &Value) -> String {
         let kinds = variants.iter().filter(|one| one["type"] != "null");
         return kinds.map(format_type).collect::<Vec<_>>().join(" or ");
     }
+    if let Some(value) = schema["const"].as_str() {
+        return format!("`{value}`");
+    }
+    if let Some(fields) = schema["properties"].as_object() {
+        let fields = fields
+            .iter()
+            .map(|(name, field)| format!("`{name}`: {}", format_type(field)));
+        return format!("{{{}}}", fields.collect::<Vec<_>>().join(", "));
+    }
     if let Some(values) = schema["enum"].as_array() {
         let values = values.iter().filter_map(Value::as_str);
         return values
@@ -208,4 +238,14 @@ fn link(heading: &str) -> String {
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn lists_the_values_of_enums_and_has_no_empty_table() {
+        let page = super::reference();
+        assert!(page.contains("| value | |"));
+        assert!(!page.contains("---|\n\n") && !page.ends_with("---|\n"));
+    }
 }

@@ -48,6 +48,7 @@ pub async fn exec(
     }
     app.driver
         .read(|state| identity.require_owner(state, &(&run).into()))?;
+    app.check_run_within_token_limits(&identity, id)?;
     let mut incoming = MessageReader::new(body.into_data_stream());
     let first_frame =
         tokio::time::timeout(FIRST_FRAME_TIMEOUT, incoming.next::<ExecRequest>()).await;

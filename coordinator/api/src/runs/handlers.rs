@@ -14,7 +14,7 @@ use coordinator_core::commands::{self, Command};
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::{Event, State as Replicated};
 use coordinator_scheduler::explain::{
-    WaitKind, explain_spec, held, planned_prefetch, pool_with_room,
+    WaitKind, explain_spec, held, planned_prefetch, pool_with_room, submitted_by,
 };
 use coordinator_scheduler::forecast::Start;
 use coordinator_services::archive::{ArchiveFilter, Scan};
@@ -73,6 +73,7 @@ impl App {
             return Err(ApiError::invalid("a run cannot set launch.http or launch.workspace").hint("start a service with `platform deploy NAME -- COMMAND`, or a workspace with `platform dev`"));
         }
         let mut spec = WorkloadSpec::from_wire(spec)?;
+        spec.spender = self.spender(identity);
         // Clients add Git metadata automatically, so drop it rather than reject the run if a coordinator is too old.
         spec.launch
             .git
@@ -84,12 +85,8 @@ impl App {
         {
             platform_spec::check_loader(&spec.environment)?;
         }
-        if spec
-            .tenant
-            .as_ref()
-            .is_some_and(|tenant| *tenant != identity.tenant)
-        {
-            identity.require(Role::PlatformAdmin)?;
+        if let Some(tenant) = &spec.tenant {
+            identity.require_tenant(tenant)?;
         }
         Ok(spec)
     }
@@ -233,9 +230,10 @@ async fn plan(
                 (admitted, Some(elements.len()))
             }
         };
-        let waiting = explain_spec(state, &admitted.spec, &tenant);
+        let own_spec = submitted_by(&admitted.spec, &identity.user);
+        let waiting = explain_spec(state, &own_spec, &tenant);
         // Count only the runs queued in the pool where this run would start. Other pools' queues do not delay it.
-        let pool = pool_with_room(state, &admitted.spec, &tenant);
+        let pool = pool_with_room(state, &own_spec, &tenant);
         let pool_spec = pool.map(|pool| admitted.spec.in_pool(pool));
         let effective_spec = pool_spec.as_ref().unwrap_or(&admitted.spec);
         let ahead = state.runs_ahead_if_submitted(effective_spec, &tenant, &identity.user);

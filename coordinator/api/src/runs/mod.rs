@@ -2,6 +2,7 @@
 
 mod archived;
 pub mod arrays;
+mod changes;
 pub mod checkpoints;
 pub mod convert;
 pub mod decisions;

@@ -1,7 +1,7 @@
 //! The HTTP operations for runs, pipelines and schedules.
 
 use super::{
-    arrays, decisions, diff, exec, handlers, history, log_lines, logs, outputs, pipelines,
+    arrays, changes, decisions, diff, exec, handlers, history, log_lines, logs, outputs, pipelines,
     provenance, queue, schedules, search, watch,
 };
 use crate::server::operations::Access::{Anyone, OwnRun, Owner, Tenant};
@@ -36,6 +36,14 @@ pub(crate) fn authenticated_routes() -> Routes {
         read_log_lines = GET "/v1/runs/{run}/logs/lines", Tenant(Viewer) => log_lines::page;
         /// Cancel a run
         cancel_run = POST "/v1/runs/{run}/cancel", Owner => handlers::cancel;
+        /// Change the priority or time limits of a waiting or active run
+        update_run = POST "/v1/runs/{run}/update", Owner => changes::update_run;
+        /// Keep a run from starting until it is released
+        /// An active attempt continues.
+        hold_run = POST "/v1/runs/{run}/hold", Owner => changes::hold_run;
+        /// Remove the hold from a run
+        /// An administrator's hold on another user's run needs that administrator's role.
+        release_run = POST "/v1/runs/{run}/release", Owner => changes::release_run;
         /// Justify the idle GPUs of a run, so that it is not stopped
         justify_run = POST "/v1/runs/{run}/justify", Owner => handlers::justify;
         /// Upload the outputs that exceeded the limit and are still on their nodes
@@ -48,6 +56,12 @@ pub(crate) fn authenticated_routes() -> Routes {
         watch_array = GET "/v1/arrays/{array}/watch", Tenant(Viewer) => arrays::watch;
         /// Cancel all runs of an array
         cancel_array = POST "/v1/arrays/{array}/cancel", Owner => arrays::cancel;
+        /// Change the priority or time limits of all runs of an array that have not ended
+        update_array = POST "/v1/arrays/{array}/update", Owner => changes::update_array;
+        /// Keep the runs of an array from starting until they are released
+        hold_array = POST "/v1/arrays/{array}/hold", Owner => changes::hold_array;
+        /// Remove the holds from the runs of an array
+        release_array = POST "/v1/arrays/{array}/release", Owner => changes::release_array;
 
         Tracking:
         /// Show the code version, packages and data sets of a run

@@ -180,7 +180,8 @@ fn differs(last: &WatchLine, line: &WatchLine) -> bool {
     last.run.state != line.run.state
         || last.run.detail != line.run.detail
         || last.run.attempts != line.run.attempts
-        || last.run.spec.name != line.run.spec.name
+        || last.run.spec != line.run.spec
+        || last.run.hold != line.run.hold
         || last.run.added_tags != line.run.added_tags
         || last.run.note != line.run.note
         || last.metrics != line.metrics

@@ -1,6 +1,6 @@
 //! The state that all handlers share.
 
-use super::error::ApiError;
+use super::error::{ApiError, shorten};
 use super::identity::Identity;
 use super::login_tickets::LoginLimiter;
 use super::rejections::RecentRejections;
@@ -102,6 +102,8 @@ impl App {
         idempotency_key: Option<String>,
         command: Command,
     ) -> Result<Arc<Vec<Event>>, ApiError> {
+        self.check_command_within_token_limits(identity, &command)?;
+
         let is_submission = matches!(command, Command::Submit(_) | Command::SubmitArray(_));
         let applied = self
             .driver
@@ -126,9 +128,10 @@ impl App {
     /// Records, in the background, that the submission at log `index` was rejected.
     fn record_rejection(&self, identity: &Identity, index: u64, rejection: &Rejection) {
         let (actor, now_us) = (identity.actor(), coordinator_driver::now_us());
+        let message = shorten(&rejection.message);
         if !self
             .recent_rejections
-            .should_record(&actor, &rejection.message, now_us)
+            .should_record(&actor, &message, now_us)
         {
             return;
         }
@@ -138,7 +141,7 @@ impl App {
             coordinator_services::decisions::VERSION,
             &identity.tenant,
             &actor,
-            &rejection.message,
+            &message,
         );
         let driver = self.driver.clone();
         tokio::spawn(async move { record_decisions(&driver, vec![decision]).await });

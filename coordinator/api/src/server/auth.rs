@@ -1,9 +1,9 @@
 //! Bearer token authentication. Only the hashes of tokens are stored.
 
 use super::app::App;
-use super::error::ApiError;
+use super::error::{ApiError, with_further_hint};
 use super::identity::{Identity, parse_run_token_id, run_token_id};
-use super::paths::{CLAIM_JOB, ROUTES, SYNC_JOBS, TRAFFIC};
+use super::paths::{CLAIM_JOB, ROUTES, SYNC_JOBS, TRAFFIC, admits_auditors};
 use axum::Extension;
 use axum::body::{Body, HttpBody as _};
 use axum::extract::{ConnectInfo, FromRequestParts, MatchedPath, Request, State};
@@ -18,7 +18,7 @@ use coordinator_driver::Caller;
 use coordinator_services::credentials::run_tokens::principal;
 use coordinator_services::credentials::secrets::hash_secret;
 use futures::{Stream, StreamExt as _};
-use platform_proto::http::{CONSOLE_HEADER, SESSION_COOKIE};
+use platform_proto::http::{CONSOLE_HEADER, SESSION_COOKIE, credential_in, split_credential};
 use platform_spec::{ACTORS_LEVEL, Epoch, Role, RunId, TenantName, UserName, user_actor};
 use std::collections::BTreeSet;
 use std::io;
@@ -50,30 +50,95 @@ impl FromRequestParts<App> for Call {
     }
 }
 
-/// Resolves a secret to an identity, if it is a valid access token or the token of a live run.
-pub fn identify(app: &App, secret: &str, now_us: u64) -> Option<Identity> {
+/// Resolves `SECRET` or `SECRET@TENANT` to an identity, if it is a valid access token or the token of a live run.
+pub fn identify(app: &App, credential: &str, now_us: u64) -> Option<Identity> {
+    try_identify(app, credential, now_us).ok().flatten()
+}
+
+/// Like [`identify`], but returns an error if the token is valid and cannot act in the chosen tenant.
+pub fn try_identify(
+    app: &App,
+    credential: &str,
+    now_us: u64,
+) -> Result<Option<Identity>, ApiError> {
+    let (secret, tenant) = split_credential(credential);
     let run = app.run_tokens.verify(secret);
-    app.driver.read(|state| match run {
-        Some(run) => run_identity(state, run, now_us),
-        None => token_identity(state, state.tokens().get(&hash_secret(secret))?, now_us)
-            .inspect(|identity| app.token_uses.record(&identity.token, now_us)),
+    app.driver.read(|state| {
+        let identity = match run {
+            Some(run) => run_identity(state, run, now_us),
+            None => state
+                .tokens()
+                .get(&hash_secret(secret))
+                .and_then(|token| token_identity(state, token, now_us))
+                .inspect(|identity| app.token_uses.record(&identity.token, now_us)),
+        };
+        identity
+            .map(|identity| choose_tenant(state, identity, tenant))
+            .transpose()
     })
 }
 
 /// Like [`identify`], for the id of a token. An id is no secret, so the caller needs other proof.
 pub fn identify_by_id(app: &App, id: &str, now_us: u64) -> Option<Identity> {
-    app.driver.read(|state| match parse_run_token_id(id) {
-        Some(run) => run_identity(state, run, now_us),
-        None => token_identity(
-            state,
-            state.tokens().values().find(|token| token.id == id)?,
-            now_us,
-        ),
+    let (id, tenant) = split_credential(id);
+    app.driver.read(|state| {
+        let identity = match parse_run_token_id(id) {
+            Some(run) => run_identity(state, run, now_us),
+            None => token_identity(state, state.token(id).ok()?, now_us),
+        };
+        choose_tenant(state, identity?, tenant).ok()
     })
 }
 
+/// Makes the caller a user of the chosen tenant. Handlers know nothing of a person's other tenants.
+fn choose_tenant(
+    state: &Replicated,
+    identity: Identity,
+    chosen: Option<&str>,
+) -> Result<Identity, ApiError> {
+    let Some(chosen) = chosen.filter(|chosen| *chosen != identity.tenant.as_str()) else {
+        return Ok(identity);
+    };
+    let membership = identity
+        .memberships
+        .iter()
+        .find(|(tenant, _)| tenant.as_str() == chosen);
+    let (tenant, role) = membership
+        .cloned()
+        .ok_or_else(|| identity.wrong_tenant(chosen))?;
+
+    Ok(Identity {
+        actor: actor_of(state, &identity.user, &tenant),
+        descendants: administered_descendants(state, &tenant, role),
+        tenant,
+        role,
+        ..identity
+    })
+}
+
+fn administered_descendants(
+    state: &Replicated,
+    tenant: &TenantName,
+    role: Role,
+) -> BTreeSet<TenantName> {
+    match role {
+        Role::TenantAdmin => state.tenants().descendants(tenant),
+        _ => BTreeSet::new(),
+    }
+}
+
+fn memberships(state: &Replicated, token: &Token, now_us: u64) -> Vec<(TenantName, Role)> {
+    let mut memberships = Vec::from_iter(state.further_roles(token, now_us));
+    if !memberships.is_empty() {
+        memberships.insert(0, (token.tenant.clone(), token.role));
+    }
+    memberships
+}
+
 fn run_identity(state: &Replicated, (run, epoch): (RunId, Epoch), now_us: u64) -> Option<Identity> {
-    let speaker = principal(state, run, epoch, now_us)?;
+    // A run gains nothing if its user becomes an auditor.
+    let speaker =
+        principal(state, run, epoch, now_us).filter(|speaker| speaker.role != Role::Auditor)?;
     Some(Identity {
         actor: actor_of(state, &speaker.user, &speaker.tenant),
         user: speaker.user,
@@ -81,6 +146,7 @@ fn run_identity(state: &Replicated, (run, epoch): (RunId, Epoch), now_us: u64) -
         role: speaker.role,
         token: run_token_id(run, epoch),
         descendants: BTreeSet::new(),
+        memberships: Vec::new(),
         is_legacy_cli: false,
     })
 }
@@ -92,10 +158,8 @@ fn token_identity(state: &Replicated, token: &Token, now_us: u64) -> Option<Iden
         role: token.role,
         token: token.id.clone(),
         actor: actor_of(state, &token.user, &token.tenant),
-        descendants: match token.role {
-            Role::TenantAdmin => state.tenants().descendants(&token.tenant),
-            _ => BTreeSet::new(),
-        },
+        descendants: administered_descendants(state, &token.tenant, token.role),
+        memberships: memberships(state, token, now_us),
         is_legacy_cli: false,
     })
 }
@@ -111,13 +175,7 @@ fn actor_of(state: &Replicated, user: &UserName, tenant: &TenantName) -> String 
 
 /// Returns the role of the token with this id, if it is still valid.
 pub fn token_role(app: &App, token: &str) -> Option<Role> {
-    token_scope(app, token).map(|(_, role)| role)
-}
-
-/// Returns a valid token's current tenant and role. For an SSO token, both depend on the user's current groups.
-fn token_scope(app: &App, token: &str) -> Option<(TenantName, Role)> {
-    let identity = identify_by_id(app, token, coordinator_driver::now_us())?;
-    Some((identity.tenant, identity.role))
+    identify_by_id(app, token, coordinator_driver::now_us()).map(|identity| identity.role)
 }
 
 /// The secret of an `Authorization: Bearer` header.
@@ -184,7 +242,10 @@ pub async fn mark_authenticated(
 
 /// Whether a rejected token belongs to an SSO user whose refresh is failing, and has not ended for good.
 fn awaits_provider(app: &App, secret: &str) -> bool {
-    let (hash, now_us) = (hash_secret(secret), coordinator_driver::now_us());
+    let (hash, now_us) = (
+        hash_secret(split_credential(secret).0),
+        coordinator_driver::now_us(),
+    );
     app.driver.read(|state| {
         let token = state.tokens().get(&hash);
         let Some(token) = token.filter(|token| !token.revoked && token.role.is_user_role()) else {
@@ -209,10 +270,12 @@ fn unauthenticated(message: &str) -> ApiError {
 /// Completes when the caller's token is revoked, expires or loses permissions, or when its run ends.
 pub async fn token_invalidated(app: App, identity: Identity) {
     let mut applied = app.driver.watch();
-    let retains_access = |(tenant, role): (TenantName, Role)| {
-        role == Role::PlatformAdmin || tenant == identity.tenant && role.includes(identity.role)
+    let in_tenant = credential_in(&identity.token, identity.tenant.as_str());
+    let retains_access = || {
+        token_role(&app, &in_tenant).is_some_and(|role| role.includes(identity.role))
+            || token_role(&app, &identity.token) == Some(Role::PlatformAdmin)
     };
-    while token_scope(&app, &identity.token).is_some_and(retains_access) {
+    while retains_access() {
         tokio::time::sleep(MIN_RECHECK_INTERVAL).await;
         let _ = tokio::time::timeout(EXPIRY_POLL_INTERVAL, applied.changed()).await;
     }
@@ -229,9 +292,11 @@ pub async fn authenticate(
     next: Next,
 ) -> Result<Response, ApiError> {
     let secret = request_secret(request.method(), request.headers());
-    let Some(mut identity) =
-        secret.and_then(|secret| identify(&app, secret, coordinator_driver::now_us()))
-    else {
+    let identity = match secret {
+        Some(secret) => try_identify(&app, secret, coordinator_driver::now_us())?,
+        None => None,
+    };
+    let Some(mut identity) = identity else {
         metrics::counter!("coordinator_unauthenticated_total").increment(1);
         return Err(match secret {
             Some(secret) if awaits_provider(&app, secret) => unauthenticated(UNCONFIRMED).hint(
@@ -241,6 +306,42 @@ pub async fn authenticate(
             None => unauthenticated("no token was given"),
         });
     };
+    check_route(&identity, &request)?;
+
+    let tenant_hint = tenant_hint(&identity);
+    let user_agent = request.headers().get(header::USER_AGENT);
+    identity.is_legacy_cli =
+        user_agent.is_some_and(|agent| agent.as_bytes().starts_with(b"platform/0.1."));
+    let mut invalidated = Box::pin(token_invalidated(app, identity.clone()));
+    request.extensions_mut().insert(identity);
+    let response = if matches!(*request.method(), Method::GET | Method::HEAD) {
+        tokio::select! {
+            biased;
+            response = next.run(request) => response,
+            // Only reads, such as long polls, are cancelled when the token becomes invalid. Writes run to completion.
+            () = &mut invalidated => return Err(unauthenticated(INVALID_TOKEN)),
+        }
+    } else {
+        next.run(request).await
+    };
+    if let Some(hint) = tenant_hint
+        && matches!(
+            response.status(),
+            StatusCode::FORBIDDEN | StatusCode::NOT_FOUND
+        )
+    {
+        return Ok(with_further_hint(response, &hint));
+    }
+
+    let is_buffered = response.body().size_hint().exact().is_some();
+    if is_buffered || response.extensions().get::<HandlesTokenExpiry>().is_some() {
+        return Ok(response);
+    }
+    Ok(response.map(|body| Body::from_stream(abort_when(body, invalidated))))
+}
+
+/// Confines each role outside the hierarchy to its own routes.
+fn check_route(identity: &Identity, request: &Request) -> Result<(), ApiError> {
     if identity.role == Role::Agent {
         return Err(ApiError::forbidden(
             "an agent token can only be used to open an agent session",
@@ -265,26 +366,33 @@ pub async fn authenticate(
             "a provisioner token can only be used by `platform provisioner`",
         ));
     }
-    let user_agent = request.headers().get(header::USER_AGENT);
-    identity.is_legacy_cli =
-        user_agent.is_some_and(|agent| agent.as_bytes().starts_with(b"platform/0.1."));
-    let mut invalidated = Box::pin(token_invalidated(app, identity.clone()));
-    request.extensions_mut().insert(identity);
-    let response = if matches!(*request.method(), Method::GET | Method::HEAD) {
-        tokio::select! {
-            biased;
-            response = next.run(request) => response,
-            // Only reads, such as long polls, are cancelled when the token becomes invalid. Writes run to completion.
-            () = &mut invalidated => return Err(unauthenticated(INVALID_TOKEN)),
+
+    if identity.role == Role::Auditor {
+        let method = request.method();
+        let is_logout =
+            method == Method::DELETE && path.strip_prefix("/v1/tokens/") == Some(&identity.token);
+        if !is_logout && !route.is_some_and(|route| admits_auditors(method.as_str(), route)) {
+            return Err(ApiError::forbidden(format!(
+                "permission denied: {} has the role auditor",
+                identity.user
+            ))
+            .allowed("reading costs, budgets and the audit log")
+            .hint("use `platform cost`, `platform budgets list` or `platform audit list`"));
         }
-    } else {
-        next.run(request).await
-    };
-    let is_buffered = response.body().size_hint().exact().is_some();
-    if is_buffered || response.extensions().get::<HandlesTokenExpiry>().is_some() {
-        return Ok(response);
     }
-    Ok(response.map(|body| Body::from_stream(abort_when(body, invalidated))))
+    Ok(())
+}
+
+/// Returns a reminder for a person with several tenants, who may have looked in the wrong one.
+fn tenant_hint(identity: &Identity) -> Option<String> {
+    let others = identity.other_tenants();
+    (!others.is_empty()).then(|| {
+        format!(
+            "you act in tenant {}; --tenant chooses {}",
+            identity.tenant,
+            others.join(" or ")
+        )
+    })
 }
 
 /// Aborts `body` with an error when `invalidated` completes. The client then retries and gets a 401 response.

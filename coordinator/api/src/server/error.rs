@@ -15,6 +15,7 @@ use coordinator_sso::SsoError;
 use coordinator_tracking::{BlobError, TrackingError};
 use platform_proto::http::ErrorBody;
 use platform_spec::{InvalidName, InvalidValue};
+use std::borrow::Cow;
 
 #[derive(Debug)]
 pub struct ApiError {
@@ -73,15 +74,70 @@ impl ApiError {
 }
 
 impl IntoResponse for ApiError {
-    fn into_response(self) -> Response {
+    fn into_response(mut self) -> Response {
+        let ErrorBody {
+            message,
+            allowed,
+            hint,
+            ..
+        } = &mut self.body;
+        for text in [Some(message), allowed.as_mut(), hint.as_mut()]
+            .into_iter()
+            .flatten()
+        {
+            *text = shorten(text);
+        }
+
         // Attach the error's cause to the response, so that middleware can count it for `platform friction`.
         let cause = FrictionCause::from_error(&self.body.code, &self.body.message);
-        (self.status, Extension(cause), Json(self.body)).into_response()
+        let body = Extension(self.body.clone());
+        (self.status, Extension(cause), body, Json(self.body)).into_response()
     }
 }
 
-/// Maximum size of an axum rejection message that is passed to the client.
-const MAX_REJECTION_BYTES: usize = 16 * 1024;
+/// Appends to the hint of an [`ApiError`]'s response. Other responses are returned unchanged.
+pub(super) fn with_further_hint(mut response: Response, further: &str) -> Response {
+    let Some(mut body) = response.extensions_mut().remove::<ErrorBody>() else {
+        return response;
+    };
+    body.hint = Some(match body.hint {
+        Some(hint) => format!("{hint} ({further})"),
+        None => further.to_owned(),
+    });
+    (response.status(), Json(body)).into_response()
+}
+
+/// Maximum size of one word in an error. Paths and URLs fit.
+const MAX_WORD_BYTES: usize = 400;
+/// Maximum size of each text of an error.
+const MAX_TEXT_BYTES: usize = 4_000;
+
+/// Shortens the text of an error, which may quote a value of any size from the request.
+pub fn shorten(text: &str) -> String {
+    let words: Vec<_> = text
+        .split(' ')
+        .map(|word| elide(word, MAX_WORD_BYTES))
+        .collect();
+    elide(&words.join(" "), MAX_TEXT_BYTES).into_owned()
+}
+
+/// Removes the middle of a long text, because an error's reason may precede or follow the value.
+fn elide(text: &str, max_bytes: usize) -> Cow<'_, str> {
+    if text.len() <= max_bytes {
+        return Cow::Borrowed(text);
+    }
+    let head = text.floor_char_boundary(max_bytes / 2);
+    let tail = text.ceil_char_boundary(text.len() - max_bytes / 4);
+    Cow::Owned(format!(
+        "{}…[{} bytes omitted]…{}",
+        &text[..head],
+        tail - head,
+        &text[tail..]
+    ))
+}
+
+/// Maximum size of an axum rejection message that is read. It may quote most of the request.
+const MAX_REJECTION_BYTES: usize = 16 << 20;
 
 /// Converts axum's plain-text rejections (malformed body, query or path, or wrong method) to JSON errors.
 pub async fn normalize_rejection(response: Response) -> Response {
@@ -272,5 +328,26 @@ impl From<CollectError> for ApiError {
             }
         };
         Self::new(StatusCode::CONFLICT, "conflict", message).hint(hint)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shortens_huge_values_and_keeps_the_reason() {
+        assert_eq!(
+            shorten("two  spaces\nand a line"),
+            "two  spaces\nand a line"
+        );
+        for part in ["x", "€", "a b"] {
+            let text = shorten(&format!("pool {:?} does not exist", part.repeat(500_000)));
+            assert!(text.len() <= MAX_TEXT_BYTES);
+            assert!(
+                text.starts_with("pool ") && text.ends_with(" does not exist"),
+                "{text}"
+            );
+        }
     }
 }

@@ -4,6 +4,7 @@ use super::error::ApiError;
 use coordinator_core::arrays::Array;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State as Replicated;
+use platform_proto::http::TenantRole;
 use platform_spec::{Epoch, Role, RunId, TenantName, UserName};
 use std::collections::BTreeSet;
 
@@ -51,6 +52,8 @@ pub struct Identity {
     pub(super) actor: String,
     /// Descendants of the caller's tenant. Empty unless the caller is a tenant administrator.
     pub descendants: BTreeSet<TenantName>,
+    /// Tenants in which the caller's token can act, home tenant first. Empty if there is only one.
+    pub(super) memberships: Vec<(TenantName, Role)>,
     /// Whether the request comes from version 0.1 of the command line.
     pub is_legacy_cli: bool,
 }
@@ -87,6 +90,71 @@ impl Identity {
                 false => format!("only the role {}", needed.as_str()),
             })
             .hint("ask an administrator for a token with that role: platform tokens create"))
+        }
+    }
+
+    /// Rejects a caller who acts in another tenant, unless they are a platform administrator.
+    pub fn require_tenant(&self, tenant: &TenantName) -> Result<(), ApiError> {
+        if *tenant == self.tenant || self.role == Role::PlatformAdmin {
+            return Ok(());
+        }
+        Err(self.wrong_tenant(tenant.as_str()))
+    }
+
+    /// Returns the error for a request that names a tenant in which the caller does not act.
+    pub(super) fn wrong_tenant(&self, tenant: &str) -> ApiError {
+        let user = &self.user;
+        if self.other_tenants().contains(&tenant) {
+            return ApiError::forbidden(format!(
+                "{user} acts in tenant {}, but the request is for {tenant}",
+                self.tenant
+            ))
+            .hint(format!(
+                "add --tenant {tenant}, or send the token as TOKEN@{tenant}"
+            ));
+        }
+
+        let own = [vec![self.tenant.as_str()], self.other_tenants()]
+            .concat()
+            .join(", ");
+        let error = ApiError::forbidden(format!(
+            "permission denied: this token of {user} cannot act in tenant {tenant}"
+        ));
+        if self.role.includes(Role::Auditor) {
+            let role = self.role.as_str();
+            return error.allowed(own).hint(format!(
+                "leave out --tenant: the role {role} covers all tenants"
+            ));
+        }
+        error.allowed(own).hint(format!(
+            "use your own login, not a delegated token; to join {tenant} you need one of its SSO groups, or a \
+             platform-admin runs: platform people add-tenant {user} {tenant}"
+        ))
+    }
+
+    /// Returns the tenants that the caller could have chosen instead of this one.
+    pub(super) fn other_tenants(&self) -> Vec<&str> {
+        let tenants = self.memberships.iter().map(|(tenant, _)| tenant);
+        tenants
+            .filter(|tenant| **tenant != self.tenant)
+            .map(TenantName::as_str)
+            .collect()
+    }
+
+    pub(crate) fn membership_views(&self) -> Vec<TenantRole> {
+        self.memberships
+            .iter()
+            .cloned()
+            .map(TenantRole::from)
+            .collect()
+    }
+
+    /// Returns the id from which `identify_by_id` restores this identity, in the same tenant.
+    pub(crate) fn credential_id(&self) -> String {
+        if self.memberships.is_empty() {
+            self.token.clone()
+        } else {
+            platform_proto::http::credential_in(&self.token, self.tenant.as_str())
         }
     }
 
@@ -135,14 +203,14 @@ impl Identity {
         .hint(format!("ask {user}, or {others}")))
     }
 
-    /// Whether the caller may see the resources of `tenant`.
+    /// Whether the caller may see the resources of `tenant`. An auditor may, but reaches only the routes of reports.
     pub fn may_see(&self, tenant: &TenantName) -> bool {
         self.may_see_named(tenant.as_str())
     }
 
     /// Like [`may_see`](Self::may_see), for a tenant name read from the database.
     pub fn may_see_named(&self, tenant: &str) -> bool {
-        self.role.includes(Role::PlatformAdmin)
+        self.role.includes(Role::Auditor)
             || self.tenant.as_str() == tenant
             || self.descendants.contains(tenant)
     }
@@ -150,7 +218,7 @@ impl Identity {
     /// Returns the tenants whose reports the caller may read, or `None` for all tenants.
     pub fn visible_tenants(&self) -> Option<BTreeSet<TenantName>> {
         let own = self.descendants.iter().chain([&self.tenant]);
-        (!self.role.includes(Role::PlatformAdmin)).then(|| own.cloned().collect())
+        (!self.role.includes(Role::Auditor)).then(|| own.cloned().collect())
     }
 }
 

@@ -246,7 +246,8 @@ pub async fn deploy(
     let (resolved, files) = match service {
         Some(resolved) => (resolved, None),
         None => {
-            let (resolved, files) = Box::pin(model_release(&app, &identity, request)).await?;
+            let (mut resolved, files) = Box::pin(model_release(&app, &identity, request)).await?;
+            resolved.request.spender = app.spender(&identity);
             (resolved, Some(files))
         }
     };
@@ -528,6 +529,7 @@ async fn build_deploy_request(
         unhealthy_timeout_ms: request.unhealthy_timeout_ms,
         max_body_bytes: request.max_body_bytes,
         access: request.access,
+        spender: None,
     })
 }
 

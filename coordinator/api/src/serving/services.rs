@@ -69,6 +69,7 @@ pub(super) async fn next_release(
         .or(run.pool.take());
     let mut tags = std::mem::take(&mut run.tags);
     tags.extend(request.tags);
+    let spender = run.spender.take();
     let service = ServiceSpec {
         run,
         routing: service.routing,
@@ -100,6 +101,7 @@ pub(super) async fn next_release(
         unhealthy_timeout_ms: request.unhealthy_timeout_ms,
         max_body_bytes: request.max_body_bytes,
         access: request.access,
+        spender,
     };
     Ok(ResolvedRelease {
         request,
@@ -182,6 +184,7 @@ pub(super) fn promotion(
         unhealthy_timeout_ms: request.unhealthy_timeout_ms,
         max_body_bytes: request.max_body_bytes,
         access: request.access.clone(),
+        spender: state.spender_of(&identity.user, &identity.token),
         ..staged
     };
     Ok(Some(ResolvedRelease {

@@ -64,8 +64,7 @@ pub async fn get(
         app.may_read_blob(&identity, &sha256).await.unwrap_or(false)
             && false_if_unavailable(app.blobs.exists(&sha256).await)?
     } else {
-        app.may_read_blob(&identity, &sha256).await?
-            || app.is_visible_package(&identity, &sha256).await?
+        app.may_download(&identity, &sha256).await?
     };
     let size_bytes = match is_readable {
         true => app.blobs.size(&sha256).await?,
@@ -109,9 +108,7 @@ pub async fn locate(
     Path(sha256): Path<String>,
 ) -> Result<Json<BlobLocation>, ApiError> {
     check_address(&sha256)?;
-    if !app.may_read_blob(&identity, &sha256).await?
-        && !app.is_visible_package(&identity, &sha256).await?
-    {
+    if !app.may_download(&identity, &sha256).await? {
         return Err(not_stored(&identity, &sha256));
     }
     Ok(Json(app.direct.locate(&sha256).await.unwrap_or_default()))
@@ -232,6 +229,21 @@ impl App {
             ..ArchiveFilter::default()
         });
         Ok(runs.try_next().await?.is_some())
+    }
+
+    /// Like [`Self::may_read_blob`], but includes source packages and the uploads of the tenants that the caller administers.
+    async fn may_download(&self, identity: &Identity, sha256: &str) -> Result<bool, ApiError> {
+        if self.may_read_blob(identity, sha256).await?
+            || self.is_visible_package(identity, sha256).await?
+        {
+            return Ok(true);
+        }
+        for tenant in &identity.descendants {
+            if self.has_receipt(tenant, sha256).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether the caller may read a blob. Does not consider the source packages of runs, which would take a full scan.

@@ -51,14 +51,15 @@ export function DeviceMap({ nodes, holders, hidden }) {
   /** @param {string | undefined} tenant */
   const legendEntry = (tenant, milli = 0) => html`<li><i style=${{ background: colourOf(tenant) }}></i>
     ${tenant ?? hidden} <span class="muted">${gpus(milli)}</span></li>`;
-  const isUsedOutside = nodes.some((node) => node.devices.some((device) => deviceState(node, device) === "outside"));
+  const states = new Set(nodes.flatMap((node) => node.devices.map((device) => deviceState(node, device))));
   const dense = nodes.length > MAX_LABELLED_NODES;
   const pools = [...new Set(nodes.map((node) => node.pool))].sort();
   return html`
     <ul class="legend">
       ${tenants.map((tenant) => legendEntry(tenant, allocated.get(tenant)))}
       ${hiddenMilli > 0 && legendEntry(undefined, hiddenMilli)}
-      ${isUsedOutside && html`<li><i class="outside"></i>outside the platform</li>`}
+      ${states.has("reserved") && html`<li><i class="reserved"></i>reserved</li>`}
+      ${states.has("outside") && html`<li><i class="outside"></i>outside the platform</li>`}
       ${["free", "idle", "unhealthy"].map((state) => html`<li><i class=${state}></i>${state}</li>`)}
     </ul>
     ${pools.map((pool) => {

@@ -15,6 +15,7 @@ export const STATE_LABELS = {
   unhealthy: "quarantined or not responding",
   unschedulable: "free, but its node takes no runs",
   outside: "used outside the platform",
+  reserved: "reserved",
   free: "free",
   idle: "idle",
   busy: "in use",
@@ -26,6 +27,7 @@ export function deviceState(node, device) {
   if (device.runs.length) return (device.utilization_percent ?? 100) < IDLE_PERCENT ? "idle" : "busy";
   // Load alone proves nothing: the last reading may be from a run that has just ended.
   if (node.off_platform?.some((process) => `${process}:`.includes(` on ${device.id}:`))) return "outside";
+  if (node.reservations?.some(({ active, devices }) => active && devices.includes(device.index))) return "reserved";
   return node.state === "ready" ? "free" : "unschedulable";
 }
 

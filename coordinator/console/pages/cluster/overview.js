@@ -12,18 +12,24 @@ import { deviceState, idleRuns, nodeAlerts } from "./devices.js";
 import { hiddenHolder, loadHolders } from "./holders.js";
 import { IdleRuns } from "./idle.js";
 import { Queue } from "./queue.js";
+import { Reservations } from "./reservations.js";
 
 /** @import { Alert, NodeView, Whoami } from "../../lib/types.js" */
 /** @import { QueueSummary } from "./queue.js" */
+/** @import { Reservation } from "./reservations.js" */
 
 /** Maximum alerts shown of each kind. */
 const MAX_ALERTS = 8;
 
 /** @param {AbortSignal} signal */
 async function load(signal) {
-  /** @type {[{nodes: NodeView[]}, QueueSummary, {alerts: Alert[]}]} */
-  const [{ nodes }, queue, { alerts }] = await Promise.all([get("nodes", {}, signal), get("queue", {}, signal), get("alerts", {}, signal)]);
-  return { nodes, queue, alerts, holders: await loadHolders(nodes, signal) };
+  /** @type {[{nodes: NodeView[]}, QueueSummary, {alerts: Alert[]}, {reservations: Reservation[]}]} */
+  const [{ nodes }, queue, { alerts }, { reservations }] = await Promise.all([
+    get("nodes", {}, signal), get("queue", {}, signal), get("alerts", {}, signal),
+    // During an upgrade, the leader may not have this route yet.
+    get("reservations", {}, signal).catch((error) => (error.status === 404 ? { reservations: [] } : Promise.reject(error))),
+  ]);
+  return { nodes, queue, alerts, reservations, holders: await loadHolders(nodes, signal) };
 }
 
 /** @param {{nodes: NodeView[], alerts: Alert[]}} props */
@@ -50,7 +56,7 @@ const stat = (name, count, kind = "") => html`<div><dt>${name}</dt><dd class=${c
 export function Overview({ whoami }) {
   const { value, error, reload } = usePolling(load, []);
   if (!value) return html`<${Loading} error=${error} />`;
-  const { nodes, holders, queue, alerts } = value;
+  const { nodes, holders, queue, alerts, reservations } = value;
   const states = nodes.flatMap((node) => node.devices.map((device) => deviceState(node, device)));
   const count = (/** @type {string} */ state) => states.filter((each) => each === state).length;
   const simulated = nodes.filter((node) => node.simulated).flatMap((node) => node.devices).length;
@@ -64,6 +70,7 @@ export function Overview({ whoami }) {
       ${stat("GPUs allocated", count("busy") + count("idle"))}
       ${stat("Allocated but idle", count("idle"), "warn")}
       ${stat("Free", count("free"))}
+      ${count("reserved") > 0 && stat("Reserved, unused", count("reserved"))}
       ${count("unschedulable") > 0 && stat("Unschedulable", count("unschedulable"))}
       ${count("outside") > 0 && stat("Outside the platform", count("outside"), "warn")}
       ${stat("Unhealthy", count("unhealthy"), "bad")}
@@ -82,5 +89,6 @@ export function Overview({ whoami }) {
         : html`<${Empty} small title="No nodes yet" command=${isAdmin && "platform cluster token --role agent --node gpu-1"}>
             Each machine with an agent appears here.<//>`}
     </section>
+    <${Reservations} reservations=${reservations} />
     <section><div class="section-head"><h2>Queue</h2>${scope}</div><${Queue} queue=${queue} partial=${!isAdmin} /></section>`;
 }

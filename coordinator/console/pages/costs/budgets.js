@@ -13,13 +13,14 @@ import { BudgetBar, BudgetState } from "../../parts/budget.js";
 /** @param {{budget: Budget}} props */
 function BudgetCard({ budget }) {
   const { name, amount_micro: amount, spent_micro: spent, projected_micro: projected, currency, period } = budget;
-  const scope = budget.tenant ?? `${budget.tag?.key}=${budget.tag?.value}`;
+  const spender = budget.user ? `${budget.user}@${budget.user_tenant}` : budget.token && "one token";
+  const scope = spender ?? budget.tenant ?? `${budget.tag?.key}=${budget.tag?.value}`;
   return html`<li>
     <div class="budget-head"><b>${name}</b><span class="muted">${scope}, ${period === "once" ? "total" : `this ${period}`}</span>
       <span class="amount">${money(spent, currency)} <span class="muted">of ${money(amount, currency)}</span></span></div>
     <${BudgetBar} budget=${budget} />
     <p class="muted"><${BudgetState} budget=${budget} />.${budget.stop && spent < amount
-      && ` Blocks new runs${budget.stop_production ? " and stops production" : ""} once spent.`}
+      && ` ${budget.token ? "Stops its runs" : "Blocks new runs"}${budget.stop_production ? " and stops production" : ""} once spent.`}
       ${projected !== undefined && ` Forecast: ${money(projected, currency)}.`}</p>
   </li>`;
 }

@@ -1,9 +1,9 @@
-// Stops a run or submits it again, if the viewer's role allows that.
+// Stops, holds or releases a run, or submits it again, if the viewer's role allows that.
 
 import { html } from "../../vendor/preact-htm.js";
 import { apiUrl, encodeSegment, fetchOk, send } from "../../lib/api.js";
 import { money } from "../../lib/format.js";
-import { canManage, hasRoleIn } from "../../lib/roles.js";
+import { canManage, hasRole, hasRoleIn } from "../../lib/roles.js";
 import { runLink } from "../../lib/route.js";
 import { confirmAction, showToast } from "../../parts/dialog.js";
 import { Icon } from "../../parts/icons.js";
@@ -58,10 +58,41 @@ function stop(run) {
   });
 }
 
+/** @param {RunView} run */
+function hold(run) {
+  confirmAction({
+    title: `Hold ${run.spec.name}?`,
+    text: "The run does not start until it is released. It keeps its position in the queue.",
+    button: "Hold the run", reason: "Reason (optional)", done: `${run.id} is on hold`,
+    run: (reason) => send("POST", `runs/${encodeSegment(run.id)}/hold`, reason ? { reason } : {}),
+  });
+}
+
+/** @param {RunView} run */
+function release(run) {
+  confirmAction({
+    title: `Release ${run.spec.name}?`,
+    text: `This removes the hold by ${run.hold?.by}.`,
+    button: "Release the run", done: `${run.id} is released`,
+    run: () => send("POST", `runs/${encodeSegment(run.id)}/release`, {}),
+  });
+}
+
+/** @param {{run: RunView, whoami: Whoami}} props */
+function HoldButton({ run, whoami }) {
+  if (run.hold) {
+    return hasRole(whoami, run.hold.release_role)
+      && html`<button class="button" onClick=${() => release(run)}>Release</button>`;
+  }
+  const waits = run.state === "queued" || run.state === "held";
+  return waits && html`<button class="button" onClick=${() => hold(run)}>Hold</button>`;
+}
+
 /** @param {{run: RunView, whoami: Whoami, pipeline?: string}} props */
 export function Actions({ run, whoami, pipeline }) {
   if (!run.ended_us) {
-    return canManage(whoami, run) && html`<button class="button danger" onClick=${() => stop(run)}><${Icon} name="stop" />Stop</button>`;
+    return canManage(whoami, run) && html`<${HoldButton} run=${run} whoami=${whoami} />
+      <button class="button danger" onClick=${() => stop(run)}><${Icon} name="stop" />Stop</button>`;
   }
   const isStep = pipeline !== undefined && pipeline !== run.id;
   return hasRoleIn(whoami, "member", run.tenant) && !isStep && !MANAGED_MODULE.test(run.spec.command[2] ?? "")

@@ -29,6 +29,7 @@ export function Details({ run, tracked, provenance }) {
       ${spec && html`<${Pairs} title="Requested" values=${{
         pool: spec.pool, image: spec.image, model: spec.model, priority: spec.priority, nodes: spec.nodes,
         "time limit": spec.time_limit_ms && duration(spec.time_limit_ms * 1000), after: spec.after?.join(", ") || undefined,
+        "total time limit": spec.total_time_limit_ms && duration(spec.total_time_limit_ms * 1000),
       }} />`}
       ${Boolean(tracked?.models.length) && html`<section><h2>Models</h2><ul>${tracked?.models.map((model) => html`<li><a href="#/models/${model.name}">${model.name} v${model.version}</a></li>`)}</ul></section>`}
     </div>

@@ -34,7 +34,7 @@ function Spending({ budget }) {
     <p>${money(spent, currency)} spent${projected !== undefined && `, ${money(projected, currency)} forecast`}.
       ${" "}<${BudgetState} budget=${budget} /></p>
     ${budget.stop && html`<small class="muted">
-      Once it is spent, new GPU runs are rejected and queued ones wait. Active runs continue.</small>`}
+      Once it is spent, new GPU runs are rejected and queued ones wait. Active runs ${budget.token ? "are cancelled" : "continue"}.</small>`}
     ${budget.stop_production && html`<${Notice} kind="warning">While it is spent, deployments with GPUs are stopped.
       ${" "}It covers ${budget.stops_deployments?.join(", ") ?? "none at present"}.<//>`}`;
 }
@@ -42,9 +42,9 @@ function Spending({ budget }) {
 /** @param {{initial: BudgetForm, teams: string[], currency: string, onClose: () => void}} props */
 function BudgetDialog({ initial, teams, currency, onClose }) {
   const exists = initial.name !== "";
-  const describe = (/** @type {BudgetForm} */ { tenant, tag, amount, period, warn, action }) => {
+  const describe = (/** @type {BudgetForm} */ { tenant, tag, spender, amount, period, warn, action }) => {
     const limit = `${money(Math.round(Number(amount) * 1e6), currency)} ${PERIODS.get(period)}`;
-    return `${limit} for ${tenant || tag}, warns at ${warn}%${EFFECTS.get(action) ?? ""}`;
+    return `${limit} for ${spender || tenant || tag}, warns at ${warn}%${EFFECTS.get(action) ?? ""}`;
   };
   /** @type {(form: BudgetForm, remove: boolean, saved?: BudgetForm) => Promise<Preview<BudgetForm>>} */
   const simulate = async (form, remove, saved) => {
@@ -65,8 +65,10 @@ function BudgetDialog({ initial, teams, currency, onClose }) {
   /** @type {(bind: Bind<BudgetForm>, form: BudgetForm) => unknown} */
   const fields = (bind, form) => html`<div class="field-row">
       ${!exists && html`<${Field} label="Name" required ...${bind("name")} />`}
-      <${Field} label="Applies to" options=${[...asOptions(teams), ["", "Runs with a tag …"]]} ...${bind("tenant")} />
-      ${!form.tenant && html`<${Field} label="Cost tag" placeholder="project=search" ...${bind("tag")} />`}
+      ${form.spender
+        ? html`<p>Applies to the runs of ${form.spender}.</p>`
+        : html`<${Field} label="Applies to" options=${[...asOptions(teams), ["", "Runs with a tag …"]]} ...${bind("tenant")} />`}
+      ${!form.spender && !form.tenant && html`<${Field} label="Cost tag" placeholder="project=search" ...${bind("tag")} />`}
     </div>
     <div class="field-row">
       <${Field} label="Amount (${currency})" inputmode="decimal" ...${bind("amount")} />
@@ -85,8 +87,8 @@ export function Budgets({ whoami, tenants, team }) {
   const polled = usePolling((signal) => get("budgets", {}, signal), [], { every: 30_000 });
   /** @type {Budget[]} */
   const budgets = polled.value?.budgets ?? [];
-  const applies = (/** @type {Budget} */ { tenant = "", tag }) =>
-    !team || withAncestors(tenants, team).includes(tenant) || (tag?.key === "team" && tag.value === team);
+  const applies = (/** @type {Budget} */ { tenant = "", tag, user_tenant }) =>
+    !team || user_tenant === team || withAncestors(tenants, team).includes(tenant) || (tag?.key === "team" && tag.value === team);
   const close = () => {
     setEditing(undefined);
     polled.reload();
@@ -95,11 +97,11 @@ export function Budgets({ whoami, tenants, team }) {
     const form = budgetForm(budget);
     return html`<tr key=${form.name}>
       <td><b>${form.name}</b></td>
-      <td>${form.tenant ? html`<${TeamLink} name=${form.tenant} />` : html`<span class="tag">${form.tag}</span>`}</td>
+      <td>${form.spender ?? (form.tenant ? html`<${TeamLink} name=${form.tenant} />` : html`<span class="tag">${form.tag}</span>`)}</td>
       <td class="right">${money(budget.spent_micro, budget.currency)}</td>
       <td class="right">${money(budget.amount_micro, budget.currency)} <span class="muted">${PERIODS.get(form.period)}</span></td>
       <td class="team-bar"><${BudgetBar} budget=${budget} /></td>
-      <td><${BudgetState} budget=${budget} /></td><td>${ACTIONS.get(form.action)}</td>
+      <td><${BudgetState} budget=${budget} /></td><td>${budget.token && form.action === "stop" ? "Stop its runs" : ACTIONS.get(form.action)}</td>
       ${isAdmin && html`<td class="team-actions"><${RowAction} text="Edit" target="budget ${form.name}"
         onClick=${() => setEditing(form)} /></td>`}
     </tr>`;

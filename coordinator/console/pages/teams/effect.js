@@ -35,7 +35,7 @@ function AffectedRuns({ outcome, count, runs }) {
     <summary><b class=${kind}>${plural(count, "run")}</b> ${text}</summary>
     <ul>
       ${runs.map(({ run, name, tenant, gpu_milli, detail }) => html`<li key=${run}>
-        <a href=${runLink(run)} target="_blank">${name}</a>
+        ${name && html`<a href=${runLink(run)} target="_blank">${name}</a>`}
         <span class="muted">${[run, tenant, plural(gpu_milli / 1000, "GPU"), detail].filter(Boolean).join(" · ")}</span></li>`)}
       ${count > runs.length && html`<li class="muted">and ${(count - runs.length).toLocaleString()} more</li>`}
     </ul>

@@ -4,7 +4,8 @@
 /** @typedef {Quota & {lend_milli?: number}} QuotaView */
 /** @typedef {{tenant: string, pool: string, model: string, gpus: string, limit: string, lend: string}} QuotaForm */
 /**
- * @typedef {{name: string, tenant: string, tag: string, amount: string, period: string, warn: string, action: string}} BudgetForm
+ * @typedef {{name: string, tenant: string, tag: string, amount: string, period: string, warn: string, action: string,
+ *   spender?: string}} BudgetForm  `spender` describes the user or token of a budget, which the form cannot change
  *   `tag` applies if `tenant` is empty
  */
 
@@ -84,11 +85,12 @@ export function quotaRequest({ tenant, pool, model, gpus, limit, lend }, remove)
 }
 
 /** @param {Budget} budget @returns {BudgetForm} */
-export function budgetForm({ name, tenant = "", tag, amount_micro, period, warn_at_percent, stop, stop_production }) {
+export function budgetForm({ name, tenant = "", tag, user, user_tenant, token, amount_micro, period, warn_at_percent, stop, stop_production }) {
   return {
     name,
     tenant,
     tag: tag ? `${tag.key}=${tag.value}` : "",
+    ...((user || token) && { spender: user ? `${user}@${user_tenant}` : "one token" }),
     amount: String(amount_micro / 1e6),
     period,
     warn: String(warn_at_percent),
@@ -100,11 +102,11 @@ export function budgetForm({ name, tenant = "", tag, amount_micro, period, warn_
  * @param {BudgetForm} form
  * @param {BudgetForm} [saved]  its untouched values pass unchanged, because the API allows more than can be typed
  */
-export function budgetRequest({ tenant, tag, amount, period, warn, action }, saved) {
+export function budgetRequest({ tenant, tag, spender, amount, period, warn, action }, saved) {
   const [key, value] = tag.split(/=(.*)/s).map((part) => (tag === saved?.tag ? part : part.trim()));
-  if (!tenant && !(key && value)) throw new Error("Cost tag: write it as key=value, such as project=search");
+  if (!spender && !tenant && !(key && value)) throw new Error("Cost tag: write it as key=value, such as project=search");
   return {
-    ...(tenant ? { tenant } : { tag: { key, value } }),
+    ...(!spender && (tenant ? { tenant } : { tag: { key, value } })),
     amount_micro: amount === saved?.amount ? Math.round(Number(amount) * 1e6) : parseScaled("Amount", amount, 2) * 10_000,
     period,
     warn_at_percent: parseScaled("Warn at", warn.replace(/%\s*$/, ""), 0),

@@ -4,7 +4,7 @@ import { html, useState } from "../../vendor/preact-htm.js";
 import { get, send } from "../../lib/api.js";
 import { gpus, plural } from "../../lib/format.js";
 import { usePolling } from "../../lib/polling.js";
-import { hasRole } from "../../lib/roles.js";
+import { hasRole, hasRoleIn } from "../../lib/roles.js";
 import { Bar, ErrorMessage } from "../../parts/basics.js";
 import { Field, FormDialog } from "../../parts/dialog.js";
 import { right, unlabelled } from "../../parts/table.js";
@@ -12,7 +12,7 @@ import { ChangeDialog } from "./change-dialog.js";
 import { LiveEffect, ReplayedWaits } from "./effect.js";
 import { gpuText, quotaForm, quotaRequest } from "./forms.js";
 import { CardTable, NONE, RowAction, Section, TeamLink, asOptions } from "./layout.js";
-import { liveRuns, subtree } from "./tree.js";
+import { liveRuns, subtree, withAncestors } from "./tree.js";
 
 /** @import { Bind, Preview } from "./change-dialog.js" */
 /** @import { Effect, Replay } from "./effect.js" */
@@ -93,12 +93,25 @@ function QuotaCells({ quota }) {
 /** @param {SectionProps & {reload: () => void}} props */
 export function Quotas({ whoami, tenants, team, reload }) {
   const isAdmin = hasRole(whoami, "platform-admin");
+  /** Returns the quotas above a team that the viewer may divide. @param {string} name */
+  const divisible = (name) => withAncestors(tenants, name).slice(1)
+    .filter((above) => hasRoleIn(whoami, "tenant-admin", above))
+    .flatMap((above) => tenants.find((tenant) => tenant.name === above)?.quotas ?? [])
+    .filter((quota) => quota.gpu_milli !== undefined);
+  const mayEdit = (/** @type {QuotaView} */ { tenant, pool, model }) =>
+    isAdmin || divisible(tenant).some((quota) => quota.pool === pool && quota.model === model);
+  const teams = isAdmin
+    ? tenants.map((tenant) => tenant.name)
+    : subtree(tenants, team).map(({ tenant }) => tenant.name).filter((name) => divisible(name).length);
+  const canEdit = teams.length > 0;
+  const firstTeam = teams.find((name) => name === (team ?? whoami.tenant)) ?? teams[0] ?? "";
+
   const [editing, setEditing] = useState(/** @type {QuotaForm | undefined} */ (undefined));
   const [addingTeam, setAddingTeam] = useState(false);
-  const polled = usePolling(async (signal) => (isAdmin ? (await get("pools", {}, signal)).pools : []), [], { every: 60_000 });
+  const polled = usePolling(async (signal) => (canEdit ? (await get("pools", {}, signal)).pools : []), [canEdit], { every: 60_000 });
   /** @type {Pool[]} */
-  const pools = polled.value ?? [];
-  const teams = tenants.map((one) => one.name);
+  const allPools = polled.value ?? [];
+  const pools = allPools.filter((pool) => isAdmin || teams.flatMap(divisible).some((quota) => quota.pool === pool.name));
   const firstPool = pools.find((one) => one.gpu_milli) ?? pools[0];
   const close = () => {
     setEditing(undefined);
@@ -115,14 +128,14 @@ export function Quotas({ whoami, tenants, team, reload }) {
         ${index ? html`<b class="team-repeated">${tenant.name}</b>` : html`<b><${TeamLink} name=${tenant.name} /></b>`}
         ${!index && live > 0 && html` <span class="muted">${plural(live, "live run")}</span>`}</td>
       ${quota ? html`<${QuotaCells} quota=${quota} />` : html`<td class="muted" colspan="8">No quota of its own</td>`}
-      ${isAdmin && html`<td class="team-actions">${quota && editButton(quotaForm(quota))}</td>`}
+      ${canEdit && html`<td class="team-actions">${quota && mayEdit(quota) && editButton(quotaForm(quota))}</td>`}
     </tr>`);
   });
   const columns = ["Team", "Pool", right("In use"), right("Guaranteed"), unlabelled("Share in use"),
-    ...["Limit", "Borrowed", "Lent", "Queued"].map(right), isAdmin && unlabelled("Actions")];
-  const actions = isAdmin && html`${!team && html`<button class="button" onClick=${() => setAddingTeam(true)}>Add team</button>`}
+    ...["Limit", "Borrowed", "Lent", "Queued"].map(right), canEdit && unlabelled("Actions")];
+  const actions = canEdit && html`${isAdmin && !team && html`<button class="button" onClick=${() => setAddingTeam(true)}>Add team</button>`}
     <button class="button" disabled=${!firstPool}
-      onClick=${() => firstPool && setEditing(quotaForm({ tenant: team ?? whoami.tenant, pool: firstPool.name }))}>Add quota</button>`;
+      onClick=${() => firstPool && setEditing(quotaForm({ tenant: firstTeam, pool: firstPool.name }))}>Add quota</button>`;
   return html`<${Section} title="GPU quotas" actions=${actions}
     note="A team can borrow idle GPUs above its guarantee, up to its limit. Their owner takes them back by preemption.">
     <${ErrorMessage} error=${polled.error} />

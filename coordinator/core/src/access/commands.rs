@@ -107,6 +107,7 @@ impl CommandHandler for RevokeAccess {
     fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {
         let tokens = self.tokens(state, state.time_us);
         state.revoke_tokens(&tokens);
+        state.end_memberships(&self.user, &self.tenant);
         if state.account(&self.user).is_ok() {
             state.end_access(&self.user, None)?;
         }
@@ -167,6 +168,7 @@ impl CommandHandler for CreateToken {
     fn feature_level(&self) -> u32 {
         let is_newer = self.token.role == Role::Gateway || self.token.created_by.is_some();
         match self.token.role {
+            Role::Auditor => platform_spec::QUOTAS_LEVEL,
             Role::Provisioner => PROVISIONING_LEVEL,
             _ if self.token.grantor.is_some() => INTEGRITY_LEVEL,
             Role::Invitation => INVITATIONS_LEVEL,

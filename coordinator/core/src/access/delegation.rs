@@ -210,8 +210,8 @@ impl State {
         };
         let mut same_name = self.tokens_of(name);
         let is_free = if grantor.role == Role::TenantAdmin {
-            // Forbid a platform administrator's name, because runs and schedules get their rights from the user name.
-            same_name.all(|one| one.role != Role::PlatformAdmin)
+            // Forbid a platform administrator's or auditor's name, because runs and schedules get their rights from it.
+            same_name.all(|one| !matches!(one.role, Role::PlatformAdmin | Role::Auditor))
         } else {
             let is_service = |one: &Token| {
                 let mut owners = self.token_chain(one).filter_map(Token::service_owner);

@@ -3,10 +3,9 @@
 //! Platform administrators do not count. Without SSO, everybody's access goes back to one of them.
 
 use super::types::Token;
+use crate::runs::Run;
 use crate::state::State;
-use platform_spec::{
-    Role, RunId, TenantName, UserName, may_be_same_actor, user_actor, without_tenant,
-};
+use platform_spec::{Role, RunId, UserName, may_be_same_actor, user_actor, without_tenant};
 use std::collections::BTreeSet;
 
 impl State {
@@ -14,10 +13,11 @@ impl State {
     pub(crate) fn token_issuers(&self, id: &str) -> BTreeSet<String> {
         let mut issuers = BTreeSet::new();
         let mut pending = Vec::from_iter(self.token(id).ok());
-        if let Some((user, tenant)) = self.submitter_of_run_token(id) {
+        if let Some(run) = self.run_of_token(id) {
             // A run does not record which token submitted it, so it may have been any of its user's.
-            let submitter = user_actor(user, tenant);
+            let submitter = user_actor(&run.user, run.submitter_tenant());
             pending.extend(self.tokens_of_actor(&submitter, Role::Member));
+            pending.extend(self.home_tokens(&submitter));
             issuers.insert(submitter);
         }
 
@@ -26,6 +26,7 @@ impl State {
             if visited.insert(&token.id)
                 && let Some((issuer, parents)) = self.direct_issuer(token)
             {
+                pending.extend(self.home_tokens(&issuer));
                 issuers.insert(issuer);
                 pending.extend(parents);
             }
@@ -36,14 +37,15 @@ impl State {
     /// Whether two actors may be one person. An SSO user stays the same person in another tenant.
     pub(crate) fn may_be_same_person(&self, a: &str, b: &str) -> bool {
         let has_account = || user_of(a).is_some_and(|user| self.account(&user).is_ok());
-        may_be_same_actor(a, b) || without_tenant(a) == without_tenant(b) && has_account()
+        may_be_same_actor(a, b)
+            || without_tenant(a) == without_tenant(b) && has_account()
+            || self.are_linked_by_membership(a, b)
     }
 
     /// The id of a run's token is `RUN/EPOCH`.
-    fn submitter_of_run_token(&self, id: &str) -> Option<(&UserName, &TenantName)> {
+    pub(crate) fn run_of_token(&self, id: &str) -> Option<&Run> {
         let run: RunId = id.split_once('/')?.0.parse().ok()?;
-        let run = self.runs.get(&run)?;
-        Some((&run.user, run.submitter_tenant()))
+        self.runs.get(&run)
     }
 
     /// Returns who issued a token, and the tokens with which they may have done so.

@@ -6,7 +6,7 @@ use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{INTEGRITY_LEVEL, Role};
 
 impl State {
-    pub(super) fn create_token(&mut self, hash: &str, token: &Token) -> ApplyResult {
+    pub(crate) fn create_token(&mut self, hash: &str, token: &Token) -> ApplyResult {
         self.admission_context(&token.tenant)?;
         self.check_account_token(token)?;
         self.check_delegation(token)?;
@@ -54,7 +54,7 @@ impl State {
             return Err(Rejection::new(RejectionKind::Conflict, taken)
                 .hint("choose another name with --user; if it is you: platform login"));
         }
-        if self.tokens.values().any(is_taken) {
+        if self.tokens.values().any(is_taken) || self.has_user(&token.user, &invitation.tenant) {
             let taken = format!(
                 "tenant {} already has a user named {}",
                 invitation.tenant, token.user

@@ -61,7 +61,10 @@ impl State {
 
     pub(super) fn remove_archived(&mut self, ids: &[RunId]) {
         let runs: Vec<Run> = ids.iter().filter_map(|id| self.runs.remove(id)).collect();
-        self.keep_charges(&runs.iter().flat_map(closed_ledger_rows).collect::<Vec<_>>());
+        let rows: Vec<_> = runs.iter().flat_map(closed_ledger_rows).collect();
+        let specs = runs.iter().map(|run| (run.id, &*run.spec)).collect();
+        self.keep_charges(&rows, &specs);
+
         for run in runs {
             self.archive.insert(run.id.0);
             self.pipelines.runs.remove(&run.id);

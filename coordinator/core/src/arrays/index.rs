@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 /// The number of an array's runs in each state, and their accumulated cost.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ArrayProgress {
-    /// The array's runs that are kept out of the queue by its concurrency limit or its dependencies.
+    /// The array's runs that are kept out of the queue by its concurrency limit, its dependencies or a hold.
     pub(super) held: BTreeSet<RunId>,
     /// Number of the array's runs that are queued or active.
     pub(super) released: u32,
@@ -31,7 +31,7 @@ fn is_zero(count: &u32) -> bool {
 }
 
 impl ArrayProgress {
-    /// Returns the array's runs that are kept out of the queue by its concurrency limit or its dependencies.
+    /// Returns the array's runs that are kept out of the queue by its concurrency limit, its dependencies or a hold.
     pub fn held(&self) -> &BTreeSet<RunId> {
         &self.held
     }

@@ -116,16 +116,47 @@ impl State {
         let Some(progress) = self.derived.array_progress.get_mut(&id) else {
             return released;
         };
-        while progress.released < limit
-            && let Some(element) = progress.held.pop_first()
-        {
+
+        let free_slots = limit.saturating_sub(progress.released) as usize;
+        let has_no_hold = |id: &RunId| self.runs.get(id).is_some_and(|run| run.hold.is_none());
+        released.extend(
+            progress
+                .held
+                .iter()
+                .copied()
+                .filter(has_no_hold)
+                .take(free_slots),
+        );
+        for element in &released {
+            progress.held.remove(element);
             progress.released += 1;
-            released.push(element);
         }
+
         for element in &released {
             self.queue(*element);
         }
         released
+    }
+
+    fn array_id_of(&self, run: RunId) -> Option<ArrayId> {
+        Some(self.runs.get(&run)?.element.as_ref()?.array)
+    }
+
+    /// Counts a run that has returned to phase `Held` as waiting for a slot again, if it belongs to an array.
+    pub(crate) fn free_array_slot(&mut self, run: RunId) {
+        if let Some(array) = self.array_id_of(run)
+            && let Some(progress) = self.derived.array_progress.get_mut(&array)
+            && progress.held.insert(run)
+        {
+            progress.released = progress.released.saturating_sub(1);
+        }
+    }
+
+    /// Queues as many runs as the array of `run` has free slots, if it belongs to one.
+    pub(crate) fn fill_array_slots(&mut self, run: RunId) {
+        if let Some(array) = self.array_id_of(run) {
+            self.release_elements(array);
+        }
     }
 
     /// Whether the array has unmet dependencies. All its runs have the same dependencies, so checking one run is
@@ -271,11 +302,10 @@ impl State {
             let mut shared: Option<Arc<WorkloadSpec>> = None;
             for (id, run) in self.runs.range_mut(array.runs()) {
                 match &shared {
-                    Some(spec) if !Arc::ptr_eq(spec, &run.spec) && *spec == run.spec => {
-                        run.spec = spec.clone();
-                    }
-                    Some(_) => {}
-                    None => shared = Some(run.spec.clone()),
+                    Some(spec) if Arc::ptr_eq(spec, &run.spec) => {}
+                    Some(spec) if *spec == run.spec => run.spec = spec.clone(),
+                    // After an update, later runs differ from those that had already ended.
+                    _ => shared = Some(run.spec.clone()),
                 }
                 match &run.phase {
                     RunPhase::Held => {
@@ -333,7 +363,8 @@ impl State {
                     progress.released
                 ));
             }
-            let held_needlessly = !progress.held.is_empty()
+            let awaits_slot = |run: &Run| run.phase == RunPhase::Held && run.hold.is_none();
+            let held_needlessly = self.elements(array).any(awaits_slot)
                 && progress.released < limit
                 && !self.array_awaits_dependencies(array);
             if held_needlessly {

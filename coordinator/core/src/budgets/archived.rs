@@ -1,9 +1,10 @@
 //! Keeps the charges of archived runs and of node overhead, so that a budget that is set or recounted later includes them.
 
+use super::spenders::{ChargeTarget, SpecsByRun};
 use super::{Budget, BudgetPeriod, BudgetScope};
 use crate::state::State;
 use coordinator_admission::quotas::tenant_and_ancestors;
-use platform_spec::LedgerRow;
+use platform_spec::{LedgerRow, QUOTAS_LEVEL};
 use std::collections::BTreeMap;
 
 impl State {
@@ -18,10 +19,21 @@ impl State {
     }
 
     /// Adds the rows' charges to every current period. Later periods begin after these rows have ended.
-    pub(crate) fn keep_charges(&mut self, rows: &[LedgerRow]) {
+    pub(crate) fn keep_charges(&mut self, rows: &[LedgerRow], specs: &SpecsByRun<'_>) {
         use BudgetPeriod::{Month, Quarter, Week};
+
+        // A token's budget covers its whole life, so it needs no period.
+        for row in rows {
+            for id in ChargeTarget::of_row(row, specs).limited_tokens() {
+                if let Some(token) = self.budgets.limited_tokens.get_mut(id) {
+                    token.archived_charge += row.charge();
+                }
+            }
+        }
+
         let set = self.budgets().map(|one| &one.budget);
         let periods: BTreeMap<String, u64> = set
+            .filter(|budget| !budget.scope.is_token())
             .map(|budget| self.current_period(budget.period, budget.created_us))
             .chain([Week, Month, Quarter].map(|period| self.current_period(period, 0)))
             .collect();
@@ -33,10 +45,17 @@ impl State {
                 .iter()
                 .filter_map(|row| row.clipped(start_us, u64::MAX))
             {
-                let charge = row.gpu_milli_us() * u128::from(row.price_per_gpu_hour_micro);
+                let charge = row.charge();
+                let person = ChargeTarget::of_row(&row, specs)
+                    .person()
+                    .filter(|_| self.rules >= QUOTAS_LEVEL)
+                    .map(|user| BudgetScope::User {
+                        tenant: row.tenant.clone(),
+                        user: user.clone(),
+                    });
                 let tags = row.tags.into_iter();
                 let tags = tags.map(|(key, value)| BudgetScope::Tag { key, value });
-                for scope in tags.chain([BudgetScope::Tenant(row.tenant)]) {
+                for scope in tags.chain(person).chain([BudgetScope::Tenant(row.tenant)]) {
                     *totals.entry(scope.to_string()).or_default() += charge;
                 }
             }
@@ -44,6 +63,14 @@ impl State {
     }
 
     pub(super) fn archived_charge(&self, budget: &Budget) -> u128 {
+        if let BudgetScope::Token(id) = &budget.scope {
+            return self
+                .budgets
+                .limited_tokens
+                .get(id)
+                .map_or(0, |token| token.archived_charge);
+        }
+
         let (key, _) = self.current_period(budget.period, budget.created_us);
         let charge = |scope: &BudgetScope| self.archive.charges.get(&key)?.get(&scope.to_string());
         let BudgetScope::Tenant(top) = &budget.scope else {

@@ -4,6 +4,7 @@
 //! recomputed only when the budget is set, a tenant changes parent or the time zone changes. Timed events (warning,
 //! exhaustion, end of period) are indexed by due time and processed once.
 
+use super::spenders::{ChargeTarget, SpecsByRun};
 use super::{
     Budget, BudgetAccount, BudgetEvent, BudgetMeter, BudgetScope, charge_micro, validation,
 };
@@ -13,12 +14,11 @@ use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::quotas::tenant_and_ancestors;
 use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::{LedgerRow, ModelName, RankKey, RunId, TenantName, WorkloadSpec};
-use std::collections::BTreeMap;
 
-/// Maximum number of budgets, enough for every team and project of a large company.
+/// Maximum number of budgets, enough for every team and project of a large company. Those of tokens do not count.
 const MAX_BUDGETS: usize = 1_000;
 /// Actor name in the audit entries for budget warnings and exhaustion.
-const ACTOR: &str = "budgets";
+pub(super) const ACTOR: &str = "budgets";
 
 impl State {
     pub fn budgets(&self) -> impl Iterator<Item = &BudgetAccount> {
@@ -32,25 +32,43 @@ impl State {
             .ok_or_else(|| self.unknown_budget(name))
     }
 
-    /// Returns the budgets of a run's tenant, the tenant's ancestors and the run's cost tags. Empty for CPU-only runs.
+    /// Returns the budgets of a run's tenant, its ancestors, cost tags, person and token. Empty for free runs.
     pub fn budgets_of<'a>(
         &'a self,
         tenant: &'a TenantName,
         spec: &'a WorkloadSpec,
     ) -> impl Iterator<Item = &'a BudgetAccount> {
-        let is_charged = !self.budgets.accounts.is_empty() && spec.gpu_milli() > 0;
-        let ancestors = is_charged.then(|| tenant_and_ancestors(&self.tenants, tenant));
-        let by_tenant = ancestors
+        let is_charged = !self.budgets.accounts.is_empty() && self.is_charged(spec);
+        is_charged
+            .then(|| self.budgets_in_scope(tenant, spec))
             .into_iter()
             .flatten()
+    }
+
+    /// Like [`Self::budgets_of`], also for a run that is free now. It may have had a price earlier.
+    fn budgets_in_scope<'a>(
+        &'a self,
+        tenant: &'a TenantName,
+        spec: &'a WorkloadSpec,
+    ) -> impl Iterator<Item = &'a BudgetAccount> {
+        let by_tenant = tenant_and_ancestors(&self.tenants, tenant)
             .filter_map(|tenant| self.budgets.of_tenants.get(&tenant.name));
-        let tags = is_charged.then_some(&spec.tags);
-        let by_tag = tags
-            .into_iter()
-            .flatten()
+        let by_tag = spec
+            .tags
+            .iter()
             .filter_map(|(key, value)| self.budgets.of_tags.get(key)?.get(value));
+        let spender = spec.spender.as_ref();
+        let by_user =
+            spender.and_then(|spender| self.budgets.of_users.get(tenant)?.get(&spender.person));
+        let by_token = spender
+            .into_iter()
+            .flat_map(|spender| &spender.limited_tokens)
+            .filter_map(|id| self.budgets.of_tokens.get(id));
+
         by_tenant
             .chain(by_tag)
+            .chain(by_user)
+            .chain(by_token)
             .flatten()
             .filter_map(|name| self.budgets.accounts.get(name))
     }
@@ -102,11 +120,11 @@ impl State {
         removed_rate: u128,
         added_rate: u128,
     ) {
-        if removed_rate == added_rate {
+        if removed_rate == added_rate || self.budgets.accounts.is_empty() {
             return;
         }
         let names: Vec<String> = self
-            .budgets_of(tenant, spec)
+            .budgets_in_scope(tenant, spec)
             .map(|account| account.budget.name.clone())
             .collect();
         for name in names {
@@ -124,7 +142,7 @@ impl State {
             return;
         };
         let names: Vec<String> = self
-            .budgets_of(&run.tenant, &run.spec)
+            .budgets_in_scope(&run.tenant, &run.spec)
             .map(|account| account.budget.name.clone())
             .collect();
         let attempt = run.last_attempt();
@@ -136,8 +154,8 @@ impl State {
             if let Some(BudgetAccount { budget, meter, .. }) = self.budgets.accounts.get_mut(&name)
             {
                 let since_us = from_us.max(meter.period_start_us);
-                let devices = member.devices.iter();
-                let charge = devices
+                let charge = member
+                    .charged_grants()
                     .map(|grant| grant.charged(attempt.placed_us, since_us, until_us))
                     .sum();
                 meter.refund(budget, self.time_us, charge);
@@ -147,12 +165,17 @@ impl State {
     }
 
     /// Corrects the budgets that have counted the `old` rows, so that they count the `new` rows instead.
-    pub(crate) fn replace_charges(&mut self, old: &[LedgerRow], new: &[LedgerRow]) {
+    pub(crate) fn replace_charges(
+        &mut self,
+        old: &[LedgerRow],
+        new: &[LedgerRow],
+        specs: &SpecsByRun<'_>,
+    ) {
         let changes: Vec<(String, u128, u128)> = self
             .budgets()
             .filter_map(|BudgetAccount { budget, meter, .. }| {
                 let charge =
-                    |rows| self.charge_in_scope(rows, &budget.scope, meter.period_start_us);
+                    |rows| self.charge_in_scope(rows, specs, &budget.scope, meter.period_start_us);
                 let (old, new) = (charge(old), charge(new));
                 (old != new).then(|| (budget.name.clone(), old, new))
             })
@@ -166,11 +189,17 @@ impl State {
         }
     }
 
-    fn charge_in_scope(&self, rows: &[LedgerRow], scope: &BudgetScope, since_us: u64) -> u128 {
+    fn charge_in_scope(
+        &self,
+        rows: &[LedgerRow],
+        specs: &SpecsByRun<'_>,
+        scope: &BudgetScope,
+        since_us: u64,
+    ) -> u128 {
         rows.iter()
-            .filter(|row| self.scope_covers(scope, &row.tenant, &row.tags))
+            .filter(|row| self.scope_covers(scope, &ChargeTarget::of_row(row, specs)))
             .filter_map(|row| row.clipped(since_us, u64::MAX))
-            .map(|row| row.gpu_milli_us() * u128::from(row.price_per_gpu_hour_micro))
+            .map(|row| row.charge())
             .sum()
     }
 
@@ -229,6 +258,9 @@ impl State {
     pub(super) fn set_budget(&mut self, requested: &Budget) -> ApplyResult {
         let account = self.preview_budget(requested)?;
         self.budgets.insert(account);
+        if let BudgetScope::User { tenant, user } = &requested.scope {
+            self.fill_missing_spenders(tenant, user);
+        }
         self.settle_budgets(self.time_us);
         Ok(vec![Event::SettingsChanged])
     }
@@ -261,8 +293,11 @@ impl State {
     /// Validates a budget and returns its account, including spending so far in the period. Also used for dry runs.
     pub fn preview_budget(&self, requested: &Budget) -> Result<BudgetAccount, Rejection> {
         validation::check(requested, &self.tenants)?;
+        self.check_token_budget_change(requested)?;
+
         let known = self.budgets.accounts.get(&requested.name);
-        if known.is_none() && self.budgets.accounts.len() >= MAX_BUDGETS {
+        let count = self.budgets.accounts.len() - self.budgets.of_tokens.len();
+        if known.is_none() && count >= MAX_BUDGETS {
             return Err(Rejection::refused(format!(
                 "the limit of {MAX_BUDGETS} budgets has been reached"
             ))
@@ -291,7 +326,9 @@ impl State {
             .iter()
             .filter_map(|id| self.runs.get(id))
             .filter(|run| {
-                run.phase == RunPhase::Queued && self.is_in_budget_scope(run, &account.budget.scope)
+                run.phase == RunPhase::Queued
+                    && self.is_charged(&run.spec)
+                    && self.is_in_budget_scope(run, &account.budget.scope)
             })
             .filter(|run| account.budget.stop_production || !run.spec.is_replacement())
             .map(|run| run.id)
@@ -311,28 +348,29 @@ impl State {
                 .filter(|release| release.phase.needs_replicas())
                 .filter_map(|release| release.admitted_replica.as_deref())
                 .any(|spec| {
-                    spec.gpu_milli() > 0
-                        && self.scope_covers(&budget.scope, &deployment.tenant, &spec.tags)
+                    self.is_charged(spec)
+                        && self.scope_covers(
+                            &budget.scope,
+                            &ChargeTarget::of_spec(&deployment.tenant, spec),
+                        )
                 })
         });
         covered.map(|deployment| &deployment.model).collect()
     }
 
     fn is_in_budget_scope(&self, run: &Run, scope: &BudgetScope) -> bool {
-        run.spec.gpu_milli() > 0 && self.scope_covers(scope, &run.tenant, &run.spec.tags)
+        self.scope_covers(scope, &ChargeTarget::of_run(run))
     }
 
-    fn scope_covers(
-        &self,
-        scope: &BudgetScope,
-        tenant: &TenantName,
-        tags: &BTreeMap<String, String>,
-    ) -> bool {
+    fn scope_covers(&self, scope: &BudgetScope, target: &ChargeTarget<'_>) -> bool {
         match scope {
-            BudgetScope::Tenant(top) => {
-                tenant_and_ancestors(&self.tenants, tenant).any(|ancestor| ancestor.name == *top)
+            BudgetScope::Tenant(top) => tenant_and_ancestors(&self.tenants, target.tenant)
+                .any(|ancestor| ancestor.name == *top),
+            BudgetScope::Tag { key, value } => target.tags.get(key) == Some(value),
+            BudgetScope::User { tenant, user } => {
+                target.tenant == tenant && target.person() == Some(user)
             }
-            BudgetScope::Tag { key, value } => tags.get(key) == Some(value),
+            BudgetScope::Token(id) => target.limited_tokens().contains(id),
         }
     }
 
@@ -368,7 +406,7 @@ impl State {
             for attempt in run.attempts.iter().filter(|one| !one.awaits_host) {
                 for member in &attempt.members {
                     let end_us = member.released_us.unwrap_or(self.time_us);
-                    for grant in &member.devices {
+                    for grant in member.charged_grants() {
                         spent += grant.charged(attempt.placed_us, since_us, end_us);
                         if member.released_us.is_none() {
                             rate += grant.charge_rate();
@@ -379,9 +417,10 @@ impl State {
         }
         for meter in self.meters.values() {
             let payer = &meter.payer.template;
-            if self.scope_covers(&budget.scope, &payer.tenant, &payer.tags) {
+            let specs = SpecsByRun::from([(payer.run, &*meter.payer.spec)]);
+            if self.scope_covers(&budget.scope, &ChargeTarget::of_row(payer, &specs)) {
                 let open = meter.open_rows(self.time_us);
-                spent += self.charge_in_scope(&open, &budget.scope, since_us);
+                spent += self.charge_in_scope(&open, &specs, &budget.scope, since_us);
                 rate += meter.charge_rate();
             }
         }
@@ -389,7 +428,11 @@ impl State {
     }
 
     fn unknown_budget(&self, name: &str) -> Rejection {
-        let known: Vec<&str> = self.budgets.accounts.keys().map(String::as_str).collect();
+        let known: Vec<&str> = self
+            .budgets()
+            .filter(|account| !account.budget.scope.is_token())
+            .map(|account| account.budget.name.as_str())
+            .collect();
         Rejection::new(
             RejectionKind::NotFound,
             format!("budget {name:?} does not exist"),

@@ -1,6 +1,6 @@
 //! Budgets and exact spending arithmetic.
 
-use platform_spec::{DAY_US, Date, HOUR_US, TenantName, WHOLE_DEVICE_MILLI, Zone};
+use platform_spec::{DAY_US, Date, HOUR_US, TenantName, UserName, WHOLE_DEVICE_MILLI, Zone};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,17 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 /// microseconds, and the hourly price in millionths. That product is an integer, so sums never need rounding.
 pub const CHARGE_PER_MICRO: u128 = WHOLE_DEVICE_MILLI as u128 * HOUR_US as u128;
 
-/// A spending limit for a tenant or cost tag over a period.
+/// A spending limit for a tenant, cost tag, user or token over a period.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Budget {
     pub name: String,
-    /// Tenant or cost tag that the budget covers.
     pub scope: BudgetScope,
     /// Limit per period, in millionths of the currency.
     pub amount_micro: u64,
     pub period: BudgetPeriod,
     pub warn_at_percent: u32,
-    /// Whether new runs are blocked once the budget is exhausted. Active runs always continue.
+    /// Whether new runs are blocked once the budget is exhausted. Active runs continue, except a token's.
     pub stop: bool,
     /// Whether the replicas of deployments stop too, until the budget has room again. Needs `stop`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -37,6 +36,19 @@ pub enum BudgetScope {
         key: String,
         value: String,
     },
+    /// One person's runs in one tenant. The same name in a descendant may be another person.
+    User {
+        tenant: TenantName,
+        user: UserName,
+    },
+    /// Runs that were submitted with the token that has this id, or by those runs. The id is also the budget's name.
+    Token(String),
+}
+
+impl BudgetScope {
+    pub fn is_token(&self) -> bool {
+        matches!(self, Self::Token(_))
+    }
 }
 
 impl std::fmt::Display for BudgetScope {
@@ -44,6 +56,8 @@ impl std::fmt::Display for BudgetScope {
         match self {
             Self::Tenant(tenant) => write!(f, "tenant {tenant}"),
             Self::Tag { key, value } => write!(f, "tag {key}={value}"),
+            Self::User { tenant, user } => write!(f, "user {user}@{tenant}"),
+            Self::Token(_) => f.write_str("a token"),
         }
     }
 }
@@ -296,6 +310,11 @@ impl BudgetAccount {
         self.blocks_runs() && self.budget.stop_production
     }
 
+    /// Whether active runs and staged releases stop too. Nobody watches what a token's program spends.
+    pub fn stops_active_runs(&self) -> bool {
+        self.blocks_runs() && self.budget.scope.is_token()
+    }
+
     /// Whether the budget keeps a run that it covers from starting.
     pub fn blocks(&self, spec: &platform_spec::WorkloadSpec) -> bool {
         self.blocks_runs() && (self.budget.stop_production || !spec.is_replacement())
@@ -310,10 +329,28 @@ impl BudgetAccount {
     }
 }
 
+/// A token that was created with a budget or a GPU limit. It outlives revocation, as the token's runs do.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub struct LimitedToken {
+    pub max_gpu_milli: Option<u64>,
+    /// Charges of its archived runs and of their node overhead.
+    pub archived_charge: u128,
+}
+
 /// All budgets, indexed by scope and due time.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Budgets {
     pub accounts: BTreeMap<String, BudgetAccount>,
+    /// By token id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub limited_tokens: BTreeMap<String, LimitedToken>,
+    /// The tenant for which a cost tag is reserved, by key and then value.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tag_owners: BTreeMap<String, BTreeMap<String, TenantName>>,
+    #[serde(skip)]
+    pub of_users: BTreeMap<TenantName, BTreeMap<UserName, BTreeSet<String>>>,
+    #[serde(skip)]
+    pub of_tokens: BTreeMap<String, BTreeSet<String>>,
     #[serde(skip)]
     pub of_tenants: BTreeMap<TenantName, BTreeSet<String>>,
     /// Budget names by tag key, then tag value.
@@ -326,7 +363,11 @@ pub struct Budgets {
 impl Budgets {
     pub fn reindex(&mut self) {
         let accounts = std::mem::take(&mut self.accounts);
-        *self = Self::default();
+        *self = Self {
+            limited_tokens: std::mem::take(&mut self.limited_tokens),
+            tag_owners: std::mem::take(&mut self.tag_owners),
+            ..Self::default()
+        };
         for account in accounts.into_values() {
             self.insert(account);
         }
@@ -368,6 +409,11 @@ impl Budgets {
                 .or_default()
                 .entry(value.clone())
                 .or_default(),
+            BudgetScope::User { tenant, user } => {
+                let users = self.of_users.entry(tenant.clone()).or_default();
+                users.entry(user.clone()).or_default()
+            }
+            BudgetScope::Token(id) => self.of_tokens.entry(id.clone()).or_default(),
         }
     }
 
@@ -375,6 +421,17 @@ impl Budgets {
         match scope {
             BudgetScope::Tenant(tenant) => {
                 self.of_tenants.remove(tenant);
+            }
+            BudgetScope::User { tenant, user } => {
+                if let Some(users) = self.of_users.get_mut(tenant) {
+                    users.remove(user);
+                    if users.is_empty() {
+                        self.of_users.remove(tenant);
+                    }
+                }
+            }
+            BudgetScope::Token(id) => {
+                self.of_tokens.remove(id);
             }
             BudgetScope::Tag { key, value } => {
                 if let Some(values) = self.of_tags.get_mut(key) {

@@ -22,7 +22,7 @@ pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<
         );
     }
     match &budget.scope {
-        BudgetScope::Tenant(tenant) => {
+        BudgetScope::Tenant(tenant) | BudgetScope::User { tenant, .. } => {
             if !tenants.contains_key(tenant) {
                 return Err(Rejection::new(
                     RejectionKind::NotFound,
@@ -34,19 +34,8 @@ pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<
                 .hint("see the tenants with: platform tenants list"));
             }
         }
-        BudgetScope::Tag { key, value } => {
-            if !is_name(key)
-                || value.is_empty()
-                || value.len() > MAX_TAG_VALUE_BYTES
-                || value.chars().any(char::is_control)
-            {
-                return Err(
-                    Rejection::invalid(format!("tag {key}={value:?} is not valid")).allowed(format!(
-                        "a cost tag's key, and a value of 1 to {MAX_TAG_VALUE_BYTES} bytes without control characters"
-                    )),
-                );
-            }
-        }
+        BudgetScope::Tag { key, value } => check_tag(key, value)?,
+        BudgetScope::Token(_) => {}
     }
     if !(1..=MAX_AMOUNT_MICRO).contains(&budget.amount_micro) {
         return Err(Rejection::invalid(format!(
@@ -68,6 +57,21 @@ pub fn check(budget: &Budget, tenants: &BTreeMap<TenantName, Tenant>) -> Result<
             Rejection::invalid("a budget that stops production must also block new runs")
                 .hint("set `stop` together with `stop_production`"),
         );
+    }
+    Ok(())
+}
+
+pub(super) fn check_tag(key: &str, value: &str) -> Result<(), Rejection> {
+    if !is_name(key)
+        || value.is_empty()
+        || value.len() > MAX_TAG_VALUE_BYTES
+        || value.chars().any(char::is_control)
+    {
+        return Err(
+                    Rejection::invalid(format!("tag {key}={value:?} is not valid")).allowed(format!(
+                        "a cost tag's key, and a value of 1 to {MAX_TAG_VALUE_BYTES} bytes without control characters"
+                    )),
+                );
     }
     Ok(())
 }
@@ -118,6 +122,13 @@ pub fn rejection(budget: &Budget, meter: &BudgetMeter, now_us: u64, policy: &Pol
                 "wait for the next {}, or {raise}",
                 budget.period.as_str()
             )),
+        None if budget.scope.is_token() => {
+            rejection
+                .allowed("no new runs with this token")
+                .hint(format!(
+                    "ask the token's owner for a new one, or an administrator to {raise}"
+                ))
+        }
         None => rejection
             .allowed("no new runs under this budget")
             .hint(raise),

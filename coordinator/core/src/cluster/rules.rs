@@ -204,6 +204,10 @@ impl State {
         self.start_confirmation_limit(level);
         self.notifications.add_new_default_topics(self.rules, level);
         self.rules = level;
+        if level >= platform_spec::QUOTAS_LEVEL {
+            self.update_share_ranges();
+            self.reprice_live_grants(self.time_us);
+        }
         // Update every pool's queue, because the time at which a queued run becomes overdue depends on the feature
         // level.
         for pool in self.pools.keys().cloned().collect::<Vec<_>>() {

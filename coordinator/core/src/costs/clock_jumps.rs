@@ -41,7 +41,9 @@ impl State {
                 began_us.saturating_add(started_after_us).min(self.time_us)
             });
             let members = attempt.members.iter_mut();
-            for grant in members.flat_map(|member| &mut member.devices) {
+            for grant in
+                members.flat_map(|rank| rank.devices.iter_mut().chain(&mut rank.host_grants))
+            {
                 grant.shift_start(began_us);
             }
         }

@@ -78,14 +78,23 @@ pub fn ledger_rows(
         end_us,
         ..row_template(run, pool, &member.node)
     };
-    if member.devices.is_empty() {
-        return vec![template];
+
+    let rows_of = |grant| grant_rows(&template, grant, attempt.placed_us, end_us);
+    let mut rows: Vec<LedgerRow> = member.devices.iter().flat_map(rows_of).collect();
+    if rows.is_empty() {
+        rows.push(template.clone());
     }
-    member
-        .devices
-        .iter()
-        .flat_map(|grant| grant_rows(&template, grant, attempt.placed_us, end_us))
-        .collect()
+
+    let host_rows = member.host_grants.iter().flat_map(rows_of);
+    rows.extend(
+        host_rows
+            .filter(|row| row.price_per_gpu_hour_micro > 0)
+            .map(|row| LedgerRow {
+                device: None,
+                ..row
+            }),
+    );
+    rows
 }
 
 /// Returns a row that says who pays, but has no attempt, device or period.

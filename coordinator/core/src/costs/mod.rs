@@ -3,7 +3,9 @@
 mod charges;
 mod clock_jumps;
 mod history;
+mod host_resources;
 mod ledger;
+mod memory_shares;
 mod meters;
 mod overhead;
 mod prices;

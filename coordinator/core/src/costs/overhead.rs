@@ -148,8 +148,10 @@ impl State {
         self.update_charge_rate(tenant, &before.payer.spec, now_us, before.charge_rate(), 0);
         self.update_charge_rate(tenant, &meter.payer.spec, now_us, 0, meter.charge_rate());
         let charged = [closed.clone(), meter.open_rows(now_us)].concat();
-        self.replace_charges(&before.open_rows(now_us), &charged);
-        self.keep_charges(&closed);
+        let payers = [&meter.requester, &before.payer, &meter.payer];
+        let specs = BTreeMap::from(payers.map(|payer| (payer.template.run, &*payer.spec)));
+        self.replace_charges(&before.open_rows(now_us), &charged, &specs);
+        self.keep_charges(&closed, &specs);
         for row in closed {
             self.push_outbox(OutboxBody::Ledger(row));
         }

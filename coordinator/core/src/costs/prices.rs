@@ -51,6 +51,7 @@ impl State {
         let is_metered = |rank: &&Rank| self.meters.contains_key(&rank.node);
         let metered: Vec<Rank> = run.live_ranks().filter(is_metered).cloned().collect();
         self.update_charge_rate(&tenant, &spec, self.time_us, 0, rate);
+        self.reprice_host_resources(id, self.time_us);
         for rank in metered {
             self.meter_rank_start(&rank.node, id, &rank.devices);
         }
@@ -60,7 +61,7 @@ impl State {
         }
     }
 
-    /// Whether a scheduled price or a budget event is due by `now_us`.
+    /// Whether a scheduled price or a budget event is due by `now_us`, or a budget has runs to stop.
     pub fn has_due_cost_event(&self, now_us: u64) -> bool {
         let price = self.policy.scheduled_prices.first();
         price
@@ -68,6 +69,7 @@ impl State {
             .into_iter()
             .chain(self.budgets.due_us())
             .any(|due_us| due_us <= now_us)
+            || self.overspent_runs().next().is_some()
     }
 
     /// Whether runs are active and the log has no recent entry, so that a tick is needed. If the whole cluster goes
@@ -103,6 +105,10 @@ impl State {
     /// Applies current prices to all allocated devices from `from_us`, which must not precede their last price change.
     pub(crate) fn reprice_live_grants(&mut self, from_us: u64) {
         self.reprice_meters(from_us);
+        for id in self.derived.active.clone() {
+            self.reprice_host_resources(id, from_us);
+        }
+
         let mut changed = Vec::new();
         for id in &self.derived.active {
             let Some(run) = self.runs.get_mut(id) else {

@@ -16,23 +16,35 @@ pub struct ApplySettings {
 
 impl CommandHandler for ApplySettings {
     fn feature_level(&self) -> u32 {
-        let levels = self.changes.iter().filter_map(|change| match &change.after {
-            Some(Setting::Policy(settings)) => {
-                Some(SetPolicy { policy: Box::new(settings.policy.clone()) }.feature_level())
-            }
-            _ => None,
-        });
+        let levels = self
+            .changes
+            .iter()
+            .filter_map(|change| match &change.after {
+                Some(Setting::Policy(settings)) => Some(
+                    SetPolicy {
+                        policy: Box::new(settings.policy.clone()),
+                    }
+                    .feature_level(),
+                ),
+                _ => None,
+            });
         levels.fold(QUOTAS_LEVEL, u32::max)
     }
 
     fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {
         // A late step can fail, so work on a copy.
-        let applied = state.clone().with_settings(&self.changes, actor).map_err(|problem| problem.rejection)?;
+        let applied = state
+            .clone()
+            .with_settings(&self.changes, actor)
+            .map_err(|problem| problem.rejection)?;
         *state = applied.state;
 
         for change in &self.changes {
             let action = format!("settings.{}", change.id.kind());
-            let detail = changes(&audited(change.before.as_ref()), &audited(change.after.as_ref()));
+            let detail = changes(
+                &audited(change.before.as_ref()),
+                &audited(change.after.as_ref()),
+            );
             state.push_audit(actor, &action, change.id.subject(), detail.into_text());
         }
         Ok(applied.events)
@@ -43,7 +55,10 @@ impl CommandHandler for ApplySettings {
     }
 
     fn record(&self, _before: &State) -> Record {
-        Record::default().with_list("changed", self.changes.iter().map(|change| change.id.to_string()))
+        Record::default().with_list(
+            "changed",
+            self.changes.iter().map(|change| change.id.to_string()),
+        )
     }
 }
 

@@ -87,7 +87,10 @@ pub struct SettingProblem {
 
 impl QuotaId {
     pub fn dimension(&self) -> QuotaDimension<'_> {
-        QuotaDimension { pool: &self.pool, model: self.model.as_deref() }
+        QuotaDimension {
+            pool: &self.pool,
+            model: self.model.as_deref(),
+        }
     }
 }
 
@@ -121,15 +124,26 @@ impl SettingId {
         match self {
             Self::Tenant(name) => name.to_string(),
             Self::Pool(name) => name.to_string(),
-            Self::Quota(QuotaId { tenant, pool, model: None }) => format!("{tenant}/{pool}"),
-            Self::Quota(QuotaId { tenant, pool, model: Some(model) }) => format!("{tenant}/{pool}/{model}"),
+            Self::Quota(QuotaId {
+                tenant,
+                pool,
+                model: None,
+            }) => format!("{tenant}/{pool}"),
+            Self::Quota(QuotaId {
+                tenant,
+                pool,
+                model: Some(model),
+            }) => format!("{tenant}/{pool}/{model}"),
             Self::Budget(name) | Self::Volume(name) => name.clone(),
             Self::Policy => "policy".to_owned(),
         }
     }
 
     pub fn problem(&self, rejection: Rejection) -> Box<SettingProblem> {
-        Box::new(SettingProblem { id: self.clone(), rejection })
+        Box::new(SettingProblem {
+            id: self.clone(),
+            rejection,
+        })
     }
 }
 
@@ -147,6 +161,10 @@ pub fn difference(before: &Settings, after: &Settings) -> Vec<SettingChange> {
     let ids: BTreeSet<&SettingId> = before.keys().chain(after.keys()).collect();
     ids.into_iter()
         .filter(|id| before.get(id) != after.get(id))
-        .map(|id| SettingChange { id: id.clone(), before: before.get(id).cloned(), after: after.get(id).cloned() })
+        .map(|id| SettingChange {
+            id: id.clone(),
+            before: before.get(id).cloned(),
+            after: after.get(id).cloned(),
+        })
         .collect()
 }

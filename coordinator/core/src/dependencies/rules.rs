@@ -288,8 +288,8 @@ impl State {
             }
             let waits = self.unmet_dependencies(&run.spec).next().is_some();
             let held = run.phase == RunPhase::Held;
-            let held_by_array = run.element.is_some() && held && !waits;
-            if held != (waits && !run.is_ended()) && !held_by_array {
+            let held_otherwise = (run.element.is_some() || run.hold.is_some()) && held && !waits;
+            if held != (waits && !run.is_ended()) && !held_otherwise {
                 violations.push(format!(
                     "{}: inconsistent hold: held={held}, unmet_dependencies={waits}",
                     run.id

@@ -37,7 +37,9 @@ impl CommandHandler for Deploy {
             access,
             ..
         } = &*self.request;
-        if self.token.is_some()
+        if self.request.spender.is_some() {
+            platform_spec::QUOTAS_LEVEL
+        } else if self.token.is_some()
             || unhealthy_timeout_ms.is_some()
             || max_body_bytes.is_some()
             || access.is_some()

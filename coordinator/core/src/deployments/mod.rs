@@ -3,6 +3,7 @@
 mod access;
 pub(crate) mod commands;
 pub(crate) mod health;
+pub(crate) mod moves;
 mod precedence;
 mod replicas;
 pub(crate) mod restarts;
@@ -14,6 +15,8 @@ pub(crate) mod token_limits;
 mod types;
 
 pub use health::Availability;
+pub use moves::ReplicaMove;
+pub(crate) use moves::ReplicaMoves;
 pub use replicas::ReplicaSets;
 pub use rules::*;
 pub use types::*;

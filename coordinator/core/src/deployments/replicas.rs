@@ -7,6 +7,7 @@ use crate::nodes::NodeCondition;
 use crate::runs::{Cancellation, Rank, RankEnd, Run, RunPhase, StopReason};
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::Rejection;
+use coordinator_admission::releases::Goal;
 use coordinator_admission::runs::AdmittedRun;
 use platform_spec::{ModelName, PRODUCTION_LEVEL, RunId, TenantName, duration};
 use std::collections::BTreeSet;
@@ -23,7 +24,7 @@ pub struct ReplicaSets {
     pub ready: BTreeSet<RunId>,
     /// Replicas that are queued, loading, or failing their probes.
     pub starting: BTreeSet<RunId>,
-    /// Replicas on draining nodes or due for a restart. They serve until their replacements are ready.
+    /// Replicas that move, are on draining nodes or are due for a restart. They serve until their replacements are ready.
     pub outgoing: BTreeSet<RunId>,
 }
 
@@ -138,14 +139,17 @@ impl State {
         }
     }
 
-    /// Returns the spent budget that an administrator has set to stop this release, if there is one.
+    /// Returns the spent budget that stops this release, if there is one.
     pub fn stopping_budget<'a>(
         &'a self,
         tenant: &'a TenantName,
         release: &'a Release,
     ) -> Option<&'a BudgetAccount> {
         self.budgets_of(tenant, release.admitted_replica.as_ref()?)
-            .find(|account| account.stops_production())
+            .find(|account| {
+                account.stops_production()
+                    || (account.stops_active_runs() && release.goal == Goal::Staging)
+            })
     }
 
     /// Admits one more replica. Policies and budgets apply again, unless it is a replacement.
@@ -294,6 +298,8 @@ impl State {
             let members = run.attempts.iter().flat_map(|attempt| &attempt.members);
             if members.clone().any(|member| member.ready_us.is_some()) {
                 release.unready_ends = 0;
+            } else if self.may_have_failed_from_packing(release, run) {
+                release.spread_from.get_or_insert(RunId(self.next_run));
             } else if run.cancelled.is_none() {
                 release.unready_ends += 1;
                 let last = run.last_attempt().and_then(|attempt| attempt.end.as_ref());
@@ -323,6 +329,8 @@ impl State {
         let runs = release.runs.iter().filter_map(|id| self.runs.get(id));
         for run in runs.filter(|run| run.cancelled.is_none()) {
             let is_outgoing = Some(run.id) < release.restart_before
+                || self.is_moving(run.id)
+                || self.must_leave_reservation(run)
                 || run.live_ranks().any(|rank| self.is_on_draining_node(rank));
             let set = if is_outgoing {
                 &mut sets.outgoing

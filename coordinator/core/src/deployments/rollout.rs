@@ -18,6 +18,7 @@ const RECOVERY_WAIT_US: u64 = 60_000_000;
 impl State {
     /// Reconciles the deployments until none changes, and appends the resulting events.
     pub(crate) fn reconcile_deployments(&mut self, events: &mut Vec<Event>) {
+        self.end_finished_moves();
         if self.deployments.is_empty() {
             return;
         }

@@ -183,6 +183,7 @@ impl State {
             admitted_replica: None,
             established_replicas: None,
             restart_before: None,
+            spread_from: None,
             rolling_update: None,
             access: admitted.spec.request.access.clone(),
             spec: Arc::new(admitted.spec),
@@ -316,8 +317,11 @@ impl State {
         let mut approvers = self.token_issuers(token);
         approvers.insert(approver.to_owned());
 
-        let mut issuers = release.approval.as_ref()?.token_issuers.iter();
+        // The requester may approve, or have issued the approver's token, as a user of another of their tenants.
+        let requester = (self.rules() >= platform_spec::QUOTAS_LEVEL).then(|| release.requester());
+        let issuers = release.approval.as_ref()?.token_issuers.iter();
         issuers
+            .chain(&requester)
             .find(|issuer| {
                 approvers
                     .iter()

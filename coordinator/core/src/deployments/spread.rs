@@ -1,11 +1,13 @@
 //! Spreads a release's replicas across nodes and racks when scaling up and down.
+//!
+//! Replicas with GPUs spread only until no node or rack has more than half of them, so that whole nodes stay free.
 
 use super::types::Release;
 use crate::placement::Placement;
 use crate::runs::Run;
 use crate::state::State;
 use coordinator_admission::NodeDescription;
-use platform_spec::{INTEGRITY_LEVEL, ModelName, RunId, ServingRole};
+use platform_spec::{INTEGRITY_LEVEL, ModelName, QUOTAS_LEVEL, RunId, ServingRole};
 use std::collections::BTreeSet;
 
 impl State {
@@ -31,6 +33,29 @@ impl State {
         live.chain(planned).collect()
     }
 
+    /// Whether a replica should join the others of its release on their nodes, as far as availability allows.
+    pub fn packs_replica(&self, run: &Run) -> bool {
+        self.release_of_replica(run)
+            .is_some_and(|release| self.is_packed(release, run))
+    }
+
+    fn is_packed(&self, release: &Release, run: &Run) -> bool {
+        self.rules >= QUOTAS_LEVEL
+            && run.spec.gpu_milli() > 0
+            && release.spread_from.is_none_or(|first| run.id < first)
+    }
+
+    /// Whether a service's replica ended before it was ready, next to another one. It may need a fixed port.
+    pub(super) fn may_have_failed_from_packing(&self, release: &Release, ended: &Run) -> bool {
+        let node = |id: &RunId| Some(&self.runs.get(id)?.last_attempt()?.members.first()?.node);
+        ended.cancelled.is_none()
+            && release.spec.service().is_some()
+            && release.replicas > 2
+            && self.is_packed(release, ended)
+            && node(&ended.id)
+                .is_some_and(|own| release.runs.iter().any(|id| node(id) == Some(own)))
+    }
+
     pub fn release_of_replica(&self, run: &Run) -> Option<&Release> {
         let serving = run.spec.serving?;
         let model = ModelName::new(run.spec.model.as_deref()?).ok()?;
@@ -42,7 +67,10 @@ impl State {
     fn stable_replica_node(&self, id: RunId) -> Option<&NodeDescription> {
         let run = self.runs.get(&id)?;
         let member = run.live_ranks().next()?;
-        let stays = run.stop_reason().is_none() && !self.is_on_draining_node(member);
+        let stays = run.stop_reason().is_none()
+            && !self.is_moving(id)
+            && !self.is_on_draining_node(member)
+            && !self.must_leave_reservation(run);
         let node = self.nodes.get(&member.node).filter(|_| stays)?;
         Some(&node.description)
     }

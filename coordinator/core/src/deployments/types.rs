@@ -106,6 +106,9 @@ pub struct Release {
     /// Replicas with a lower id are being replaced, because a user requested a restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart_before: Option<RunId>,
+    /// The first replica that avoids the others' nodes, because one has failed to start next to another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spread_from: Option<RunId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolling_update: Option<RollingUpdate>,
     /// Requested access that does not apply to the deployment yet, because the release is staged or awaits approval.

@@ -38,9 +38,12 @@ impl State {
             };
             evaluated += 1;
             let mut spec = (*run.spec).clone();
-            let model = spec.model.as_deref().unwrap_or_default();
+            let cap_mib = self
+                .policy
+                .lowest_gpu_memory_cap(&spec)
+                .map(|(cap_mib, _)| cap_mib);
             // Clear the current policy's defaults, so that the proposed policy fills in its own.
-            if spec.gpu_memory_mib == self.policy.gpu_memory_cap_mib(model) {
+            if spec.gpu_memory_mib == cap_mib {
                 spec.gpu_memory_mib = None;
             }
             if spec.image == self.policy.default_image {

@@ -1,6 +1,7 @@
-//! Tracks each tenant's recent GPU use for fair-share scheduling. The weight of past use decays with a half-life.
+//! Tracks what fair share compares: each tenant's recent GPU use, and each user's latest start.
 
 mod rules;
 mod types;
+mod users;
 
 pub use types::*;

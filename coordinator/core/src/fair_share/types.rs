@@ -3,7 +3,7 @@
 //! GPU use is constant between allocation changes, so the average can be computed for any time without periodic
 //! updates. Fixed-point arithmetic gives the same result on every coordinator.
 
-use platform_spec::{PoolName, TenantName};
+use platform_spec::{PoolName, TenantName, UserName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -114,6 +114,15 @@ impl RecentUse {
 
 /// Average GPU use by pool and tenant. A tenant's average includes its descendants' use.
 pub type RecentUseByPool = BTreeMap<PoolName, BTreeMap<TenantName, RecentUse>>;
+
+/// The epochs of a person's latest starts, or 0 if there was none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct LastStarts {
+    pub with_gpus: u64,
+    pub without_gpus: u64,
+}
+
+pub type UserStarts = BTreeMap<PoolName, BTreeMap<TenantName, BTreeMap<UserName, LastStarts>>>;
 
 #[cfg(test)]
 mod tests {

@@ -21,8 +21,10 @@ impl CommandHandler for NumberModel {
         RESULTS_LEVEL
     }
 
-    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
-        state.allocate_model_version(&self.model, &self.tenant, self.last_known)
+    fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {
+        let events = state.allocate_model_version(&self.model, &self.tenant, self.last_known)?;
+        state.report_registration_over_cap(&self.model, &self.run, actor);
+        Ok(events)
     }
 
     fn subject(&self, events: &[Event]) -> String {

@@ -25,7 +25,7 @@ impl State {
 
     /// Whether the run is kept out of the queue while it waits for its nodes to reconnect.
     pub fn awaits_reconnect(&self, run: &Run) -> bool {
-        self.is_held(run) && !run.awaited_nodes().is_empty()
+        run.hold.is_none() && self.is_held(run) && !run.awaited_nodes().is_empty()
     }
 
     /// Restarts the runs that were waiting for `node` to reconnect, each on the devices that it had before.

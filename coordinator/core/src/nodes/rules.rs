@@ -63,6 +63,7 @@ impl State {
                 .insert(name.clone(), Node::new(description.clone()));
             self.reindex_node(&name);
             self.resolve_default_gpus(description);
+            self.update_share_ranges_for(description);
             return Ok(vec![Event::NodeChanged { node: name }]);
         };
         if *node.description == *description && !node.is_lost() && !node.is_unheard {
@@ -116,6 +117,7 @@ impl State {
         }
         self.reindex_node(&name);
         self.resolve_default_gpus(description);
+        self.update_share_ranges_for(description);
         events.push(Event::NodeChanged { node: name.clone() });
         events.extend(self.restart_runs_awaiting(&name));
         Ok(events)

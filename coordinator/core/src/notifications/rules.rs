@@ -181,6 +181,7 @@ impl State {
             (false, _) => "is near its end",
             (true, false) => "is spent",
             (true, true) if budget.stop_production => "is spent, and stops new runs and production",
+            (true, true) if budget.scope.is_token() => "is spent, and stops the token's runs",
             (true, true) => "is spent, and stops new runs",
         };
         let scope = budget.scope.clone();
@@ -194,8 +195,29 @@ impl State {
             {
                 state.has_role_in(owner, Role::Viewer, tenant)
             }
+            (BudgetScope::User { tenant, user }, _) => state.is_user_or_admin(owner, user, tenant),
+            (BudgetScope::Token(id), _) => state.token(id).is_ok_and(|token| {
+                state.is_user_or_admin(owner, state.person_of(token), &token.tenant)
+            }),
             _ => state.has_role(owner, Role::Viewer),
         });
+    }
+
+    /// Whether a channel belongs to `user` of `tenant`, or to an administrator of that tenant.
+    fn is_user_or_admin(
+        &self,
+        owner: &ChannelOwner,
+        user: &platform_spec::UserName,
+        tenant: &TenantName,
+    ) -> bool {
+        let is_user =
+            matches!(owner, ChannelOwner::User(name, own) if name == user && own == tenant);
+        let needed = if is_user {
+            Role::Viewer
+        } else {
+            Role::TenantAdmin
+        };
+        self.has_role_in(owner, needed, tenant)
     }
 
     /// Notifies eligible approvers of a pending release.

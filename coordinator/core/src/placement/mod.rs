@@ -1,6 +1,7 @@
 //! Validates and applies the scheduler's placements and preemptions.
 
 pub(crate) mod commands;
+mod host_resources;
 mod index;
 mod locality;
 mod preemption;

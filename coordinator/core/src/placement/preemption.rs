@@ -47,6 +47,11 @@ impl State {
         if let Some(rejection) = self.budget_rejection(&preemptor.tenant, &preemptor.spec) {
             return Err(rejection.message);
         }
+        if let Some(pool) = &preemptor.spec.pool
+            && let Some(exceeded) = self.exceeded_usage_limit(preemptor, pool)
+        {
+            return Err(exceeded.to_string());
+        }
         if victim.phase != RunPhase::Active
             || victim.last_attempt().map(|attempt| attempt.number) != Some(preemption.attempt)
         {
@@ -61,6 +66,9 @@ impl State {
                 victim.id,
                 self.policy.minimum_run_ms / 1000
             ));
+        }
+        if self.is_protected_by_reservation(victim, preemptor, now_us) {
+            return Err(format!("{} runs in a reservation of its tenant", victim.id));
         }
         match &preemption.moves_to {
             Some(node) => self.validate_move(preemptor, victim, node),
@@ -86,7 +94,9 @@ impl State {
             node.is_ready()
                 && node.provisioned.is_none()
                 && victim.last_pool() == Some(&node.description.pool)
-                && fits_now(node, &self.policy.demand(&victim.spec)).is_ok()
+                && self
+                    .node_as_seen_by(node, victim, self.time_us)
+                    .is_some_and(|node| fits_now(&node, &self.policy.demand(&victim.spec)).is_ok())
         });
         if !has_room {
             return Err(format!("{to} has no room for {}", victim.id));
@@ -181,6 +191,9 @@ impl State {
         if !victim.can_be_preempted() || preemptor.spec.pool.as_ref() != victim.last_pool() {
             return None;
         }
+        if self.is_protected_by_reservation(victim, preemptor, now_us) {
+            return None;
+        }
         let id = preemptor.id;
         if preemptor.tenant == victim.tenant {
             if preemptor.spec.never_preempts {
@@ -195,6 +208,12 @@ impl State {
                 && self.compare_levels(preemptor, victim, now_us) == Some(Ordering::Less);
             return has_precedence.then_some(StopReason::TimeSlice { claimant: id });
         }
+        if self.borrows_host_resources(&victim.spec, victim.last_pool()?)
+            && self.may_reclaim_host_resources(preemptor, demand, &reserved_milli)
+        {
+            return Some(StopReason::Reclaimed { claimant: id });
+        }
+
         let holds_model = demand.only_model.as_deref().is_some_and(|model| {
             let attempt = victim.last_attempt();
             attempt.is_some_and(|attempt| attempt.live_grants().any(|grant| grant.model == model))

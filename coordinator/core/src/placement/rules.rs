@@ -73,7 +73,16 @@ impl State {
         if let Some(rejection) = self.budget_rejection(&tenant, &spec) {
             return Err(rejection.message);
         }
+        if let Some(exceeded) = self.exceeded_usage_limit(run, &pool) {
+            return Err(exceeded.to_string());
+        }
         let borrowed_milli = self.check_quota(&tenant, &pool, &spec, requested_milli)?;
+        if let Some(reservation) = self.reservation_against(run, &placement.members, self.time_us) {
+            return Err(format!(
+                "reservation {} keeps the run off these devices",
+                reservation.name
+            ));
+        }
         let choice = self.choose_nodes(run, &pool, placement)?;
         let placement = choice
             .as_ref()
@@ -92,6 +101,10 @@ impl State {
         for member in &placement.members {
             members.push(self.validate_rank(&demand, discount, &pool, member)?);
         }
+        let grants = members.iter().flat_map(|rank| &rank.devices);
+        let granted_milli: u64 = grants.map(|grant| u64::from(grant.share_milli)).sum();
+        let borrowed_milli =
+            borrowed_milli.saturating_sub(requested_milli.saturating_sub(granted_milli));
         let memory_mib = members.iter().map(Rank::gpu_memory_mib).sum();
         if let Some(reason) = self.exceeded_memory_cap(&spec, memory_mib, |_| 0) {
             return Err(reason);
@@ -119,16 +132,20 @@ impl State {
             );
         }
         self.update_recent_use(&tenant, &pool);
-        self.count_use(&tenant, &pool, requested_milli, true);
+        self.count_use(&tenant, &pool, granted_milli, true);
         let grants = members.iter().flat_map(|member| &member.devices);
         self.count_models(&tenant, &pool, grants, true);
         self.count_memory(&spec, memory_mib, true);
         self.dequeue(placement.run);
+        let loses_protection = self.exceeds_host_share(&tenant, &spec, &pool, &members);
         let time_us = self.time_us;
         let run = self
             .runs
             .get_mut(&placement.run)
             .ok_or("the run does not exist")?;
+        if loses_protection {
+            std::sync::Arc::make_mut(&mut run.spec).preemptible = true;
+        }
         run.phase = RunPhase::Active;
         run.has_claim = false;
         run.held_until_us = None;
@@ -156,9 +173,13 @@ impl State {
         if !run.awaits_host() {
             self.start_charges(placement.run);
         }
+        self.count_limited_start(placement.run);
         self.derived.active.insert(placement.run);
-        if !spec.preemptible {
+        if !spec.preemptible && !loses_protection {
             self.derived.non_preemptible.insert(placement.run);
+        }
+        if requested_milli == 0 {
+            self.derived.without_gpus.insert(placement.run);
         }
         self.index_placement(placement.run);
         Ok(())
@@ -267,6 +288,7 @@ impl State {
             endpoint: None,
             ready_us: None,
             has_missing_uploads: false,
+            host_grants: Vec::new(),
         })
     }
 
@@ -367,6 +389,7 @@ impl State {
         if let Some(pool) = &pool {
             self.update_recent_use(&tenant, pool);
             self.count_use(&tenant, pool, held, false);
+            self.count_limited_release(key.run, held);
             self.count_models(&tenant, pool, &grants, false);
             if was_stopping {
                 self.count_stopping(&tenant, pool, held, false);

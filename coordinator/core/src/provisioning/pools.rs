@@ -165,6 +165,7 @@ impl State {
         self.nodes.insert(name.clone(), node);
         self.reindex_node(&name);
         self.resolve_default_gpus(&description);
+        self.update_share_ranges_for(&description);
         Some(name)
     }
 

@@ -139,7 +139,7 @@ impl JobRequest {
                 memory_mib: amount(demand.memory_mib, AGENT_MEMORY_MIB, |size| size.memory_mib),
             },
             shm_mib: spec.launch.shm_size_mib,
-            time_limit_ms: spec.time_limit_ms,
+            time_limit_ms: run.time_limit_ms(),
             shutdown_ms: warning_ms.min(MAX_STOP_WARNING_MS) + STOP_AND_UPLOAD_MS,
             volumes,
         }

@@ -9,6 +9,8 @@ impl CommandHandler for Tick {
     fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
         let mut events = state.expire_start_deadlines();
         events.extend(state.expire_job_timers());
+        events.extend(state.stop_overspent_runs());
+        events.extend(state.expire_reservation_timers());
         Ok(events)
     }
 

@@ -5,10 +5,12 @@
 //!
 //! The index is derived, and [`crate::state::State::reindex`] rebuilds it.
 
+use super::cursor::{PlannedStarts, QueueCursor};
+use super::shape_queue::{ShapeQueue, UserStanding};
 use super::types::QueuePosition;
 use crate::prefetch::with_runtime_variant;
 use crate::runs::Run;
-use platform_spec::{PoolName, Precedence, RankDemand, RunId, TenantName};
+use platform_spec::{PoolName, Precedence, RankDemand, RunId, TenantName, UserName, WorkloadSpec};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A run's entry in one pool's queue.
@@ -34,8 +36,14 @@ pub struct Shape {
     pub precedence: Option<Precedence>,
     /// ML model whose GPU memory cap applies to the run.
     pub model: Option<String>,
+    /// Further models whose caps apply.
+    pub attached_models: Vec<String>,
     /// Time limit, which decides whether the run can be backfilled.
     pub time_limit_ms: Option<u64>,
+    /// Whether the run belongs to a deployment, and so to no person.
+    pub is_serving: bool,
+    /// Ids of the tokens whose limits apply to the run.
+    pub limited_tokens: Vec<String>,
 }
 
 impl Shape {
@@ -43,17 +51,25 @@ impl Shape {
         Self {
             demand: with_runtime_variant(run.spec.demand(), &run.spec),
             nodes: run.spec.nodes,
+            is_serving: run.spec.serving.is_some(),
+            limited_tokens: run
+                .spec
+                .spender
+                .as_ref()
+                .map(|spender| spender.limited_tokens.clone())
+                .unwrap_or_default(),
             preemptible: run.spec.preemptible,
             never_preempts: run.spec.never_preempts,
             precedence: run.spec.precedence(),
             model: run.spec.model.clone(),
-            time_limit_ms: run.spec.time_limit_ms,
+            attached_models: run.spec.accounting.attached_models.clone(),
+            time_limit_ms: run.time_limit_ms(),
         }
     }
 }
 
 /// One tenant's queued runs in a pool, grouped by identical scheduling requirements.
-pub type ShapeQueues = BTreeMap<Shape, BTreeSet<QueuePosition>>;
+pub type ShapeQueues = BTreeMap<Shape, ShapeQueue>;
 
 type QueuesByPool = BTreeMap<PoolName, BTreeMap<TenantName, ShapeQueues>>;
 
@@ -68,11 +84,17 @@ pub struct Queues {
 }
 
 impl Queues {
-    /// Queues a run in each of its pools.
-    pub(crate) fn insert(&mut self, run: &Run, entry_for: impl Fn(&PoolName) -> QueueEntry) {
+    /// Queues a run in each of its pools. `standings` follows the order of the run's pools.
+    pub(crate) fn insert(
+        &mut self,
+        run: &Run,
+        standings: &[Option<UserStanding>],
+        entry_for: impl Fn(&PoolName) -> QueueEntry,
+    ) {
         self.remove(run);
         for (choice, pool) in run.spec.pools().enumerate() {
             let entry = entry_for(pool);
+            let standing = standings.get(choice).copied().flatten();
             self.entries.insert((run.id, choice), entry);
             if let Some(due_us) = entry.due_us {
                 self.due.insert((due_us, run.id));
@@ -86,7 +108,7 @@ impl Queues {
                 .or_default()
                 .entry(Shape::of(run))
                 .or_default()
-                .insert(entry.position);
+                .insert(entry.position, run.spec.gpu_milli(), run.person(), standing);
         }
     }
 
@@ -104,6 +126,23 @@ impl Queues {
                     self.choices.remove(&choice);
                 }
             }
+        }
+    }
+
+    /// Re-sorts a person's runs in all of a tenant's queues for a pool.
+    pub(crate) fn set_standing(
+        &mut self,
+        pool: &PoolName,
+        tenant: &TenantName,
+        person: &UserName,
+        standing: UserStanding,
+    ) {
+        let queues = self
+            .choices
+            .values_mut()
+            .filter_map(|pools| pools.get_mut(pool)?.get_mut(tenant));
+        for queue in queues.flat_map(BTreeMap::values_mut) {
+            queue.set_standing(person, standing);
         }
     }
 
@@ -140,12 +179,29 @@ impl Queues {
 
     /// Returns `run` and the runs with identical requirements behind it in its first-choice pool. Empty if not queued.
     pub fn same_shape_from(&self, run: &Run) -> impl Iterator<Item = RunId> {
-        self.first_pool_queues(run)
-            .and_then(|queues| queues.get(&Shape::of(run)))
-            .zip(self.position(run.id))
+        let queue = self
+            .first_pool_queues(run)
+            .and_then(|queues| queues.get(&Shape::of(run)));
+        let (mut shared, mut by_user) = (None, None);
+        match queue.zip(self.position(run.id)) {
+            Some((queue, position)) if queue.users.is_some() => {
+                // Most callers stop after `run`, so the order behind it is computed on demand.
+                let behind = std::iter::once(queue).flat_map(move |queue| {
+                    let mut cursor = QueueCursor::new(std::iter::once(queue));
+                    cursor.seek(position, run.person());
+                    Box::new(cursor.into_order().skip(1))
+                });
+                by_user = Some(std::iter::once(position).chain(behind));
+            }
+            Some((queue, position)) => shared = Some(queue.range(position..).copied()),
+            None => {}
+        }
+
+        let positions = shared
             .into_iter()
-            .flat_map(|(queue, position)| queue.range(position..))
-            .map(|position| position.run())
+            .flatten()
+            .chain(by_user.into_iter().flatten());
+        positions.map(QueuePosition::run)
     }
 
     fn queues(&self, pool: &PoolName, tenant: &TenantName) -> Option<&ShapeQueues> {
@@ -164,17 +220,13 @@ impl Queues {
             .into_iter()
             .flat_map(BTreeMap::values)
             .flat_map(BTreeMap::values)
-            .map(BTreeSet::len)
+            .map(|queue| queue.len())
             .sum()
     }
 
     /// Returns the tenant's next run among those whose first choice is `pool`.
     pub fn first_of(&self, pool: &PoolName, tenant: &TenantName) -> Option<RunId> {
-        self.queues(pool, tenant)?
-            .values()
-            .filter_map(|queue| queue.first())
-            .min()
-            .map(|position| position.run())
+        first_position(self.queues(pool, tenant)?).map(QueuePosition::run)
     }
 
     /// Returns all runs queued for a pool, in unspecified order.
@@ -184,38 +236,83 @@ impl Queues {
             .filter_map(|pools| pools.get(pool))
             .flat_map(BTreeMap::values)
             .flat_map(BTreeMap::values)
-            .flatten()
+            .flat_map(|queue| queue.iter())
             .map(|position| position.run())
             .collect()
     }
 
     /// Returns the tenant's runs whose first choice is `pool`, in scheduling order.
     pub fn of_tenant(&self, pool: &PoolName, tenant: &TenantName) -> Vec<RunId> {
-        let mut positions: Vec<QueuePosition> = self
-            .queues(pool, tenant)
-            .into_iter()
-            .flat_map(BTreeMap::values)
-            .flatten()
-            .copied()
-            .collect();
-        positions.sort_unstable();
-        positions.into_iter().map(QueuePosition::run).collect()
+        let queues = self.queues(pool, tenant).into_iter();
+        queues
+            .flat_map(|queues| in_order(queues.values()))
+            .map(QueuePosition::run)
+            .collect()
     }
 
     /// Counts the tenant's runs ahead of this one in its first-choice pool. `None` if it is not queued.
     pub fn ahead(&self, run: &Run) -> Option<u64> {
         let position = self.position(run.id)?;
-        Some(self.ahead_of(run.spec.pool.as_ref()?, &run.tenant, position))
+        Some(count_ahead(self.first_pool_queues(run)?.values(), position))
     }
 
-    /// Counts the tenant's runs that are ahead of `position` and have `pool` as their first choice.
-    pub fn ahead_of(&self, pool: &PoolName, tenant: &TenantName, position: QueuePosition) -> u64 {
-        self.queues(pool, tenant)
+    /// Counts the tenant's runs that would be ahead of a new run in its first-choice pool.
+    pub(super) fn ahead_of_new(
+        &self,
+        (pool, tenant): (&PoolName, &TenantName),
+        (spec, position): (&WorkloadSpec, QueuePosition),
+        person: &UserName,
+        standings: &[Option<UserStanding>],
+    ) -> u64 {
+        let mut own = ShapeQueue::default();
+        own.insert(
+            position,
+            spec.gpu_milli(),
+            person,
+            standings.first().copied().flatten(),
+        );
+
+        let others = self
+            .queues(pool, tenant)
             .into_iter()
-            .flat_map(BTreeMap::values)
-            .map(|queue| queue.range(..position).count() as u64)
-            .sum()
+            .flat_map(BTreeMap::values);
+        count_ahead(others.chain([&own]), position)
     }
+}
+
+/// Returns the position of a tenant's next run.
+pub fn first_position(queues: &ShapeQueues) -> Option<QueuePosition> {
+    let earliest = || {
+        queues
+            .values()
+            .filter_map(|queue| queue.first().copied())
+            .min()
+    };
+    QueueCursor::new(queues.values())
+        .peek(&PlannedStarts::default())
+        .or_else(earliest)
+}
+
+/// Returns a tenant's runs in scheduling order. Those of people who are at their limit come last.
+fn in_order<'a>(
+    queues: impl Iterator<Item = &'a ShapeQueue> + Clone,
+) -> impl Iterator<Item = QueuePosition> {
+    let at_limit: BTreeSet<QueuePosition> = queues.clone().flat_map(ShapeQueue::at_limit).collect();
+    QueueCursor::new(queues).into_order().chain(at_limit)
+}
+
+fn count_ahead<'a>(
+    queues: impl Iterator<Item = &'a ShapeQueue> + Clone,
+    position: QueuePosition,
+) -> u64 {
+    if queues.clone().all(|queue| queue.users.is_none()) {
+        return queues
+            .map(|queue| queue.range(..position).count() as u64)
+            .sum();
+    }
+    in_order(queues)
+        .take_while(|other| *other != position)
+        .count() as u64
 }
 
 /// Removes a run from a pool's queue, and prunes empty maps.
@@ -228,7 +325,7 @@ fn remove_from_pool(pools: &mut QueuesByPool, pool: &PoolName, run: &Run, positi
     };
     let shape = Shape::of(run);
     if let Some(queue) = queues.get_mut(&shape) {
-        queue.remove(&position);
+        queue.remove(position, run.person());
         if queue.is_empty() {
             queues.remove(&shape);
         }

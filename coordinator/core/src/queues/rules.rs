@@ -18,7 +18,8 @@ impl State {
     pub(crate) fn update_queue_position(&mut self, id: RunId) {
         let (pools, rules, time_us) = (&self.pools, self.rules, self.time_us);
         if let Some(run) = self.runs.get(&id) {
-            self.derived.queues.insert(run, |pool| {
+            let standings = self.user_standings(&run.spec, &run.tenant, run.person());
+            self.derived.queues.insert(run, &standings, |pool| {
                 queue_entry(run, pools.get(pool), rules, time_us)
             });
         }
@@ -89,7 +90,15 @@ impl State {
             self.time_us,
             RunId(self.next_run),
         );
-        self.derived.queues.ahead_of(&name, tenant, position)
+
+        let person = spec
+            .spender
+            .as_ref()
+            .map_or(user, |spender| &spender.person);
+        let standings = self.user_standings(spec, tenant, person);
+        self.derived
+            .queues
+            .ahead_of_new((&name, tenant), (spec, position), person, &standings)
     }
 }
 

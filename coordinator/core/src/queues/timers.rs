@@ -17,7 +17,11 @@ fn take_due(timers: &mut BTreeSet<(u64, RunId)>, now_us: u64) -> Option<RunId> {
 
 impl State {
     pub fn next_due_us(&self) -> Option<u64> {
-        let timers = [self.derived.timers.next_us(), self.next_job_timer_us()];
+        let timers = [
+            self.derived.timers.next_us(),
+            self.next_job_timer_us(),
+            self.next_reservation_timer_us(),
+        ];
         timers.into_iter().flatten().min()
     }
 
@@ -26,11 +30,16 @@ impl State {
         self.derived.timers.held.first().map(|(at_us, _)| *at_us)
     }
 
-    /// Whether a run in phase `Queued` is kept from the scheduler until its data is fetched or until a future time, as
-    /// during retry backoff.
+    /// Whether a waiting run is kept from the scheduler by a person's hold, until its data is fetched, or until a future
+    /// time, as during retry backoff.
     pub fn is_held(&self, run: &Run) -> bool {
-        run.phase == RunPhase::Queued
-            && (run.prefetch.is_some() || run.held_until_us.is_some_and(|at| at > self.time_us))
+        match run.phase {
+            RunPhase::Held => run.hold.is_some(),
+            RunPhase::Queued => {
+                run.prefetch.is_some() || run.held_until_us.is_some_and(|at| at > self.time_us)
+            }
+            RunPhase::Active | RunPhase::Ended { .. } => false,
+        }
     }
 
     /// Returns the number of runs that are kept out of the queue until a set time.

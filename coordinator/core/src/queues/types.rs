@@ -24,6 +24,10 @@ impl QueuePosition {
         }
     }
 
+    pub(super) fn priority_and_level(self) -> (u32, u32) {
+        (self.priority, self.level)
+    }
+
     pub fn run(self) -> RunId {
         self.run
     }

@@ -1,9 +1,9 @@
-//! The command that sets a quota.
+//! The commands that set quotas and usage limits.
 
 use crate::audit::Record;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
-use coordinator_admission::quotas::QuotaDimension;
-use platform_spec::{PoolName, TenantName};
+use coordinator_admission::quotas::{QuotaDimension, UsageLimits};
+use platform_spec::{PoolName, QUOTAS_LEVEL, TenantName};
 use serde::{Deserialize, Serialize};
 
 /// Set or remove a tenant's quota in a pool.
@@ -51,5 +51,35 @@ impl CommandHandler for QuotaChange {
             .with("gpu_milli", &self.gpu_milli)
             .with("limit_milli", &self.limit_milli)
             .with("lend_milli", &self.lend_milli)
+    }
+}
+
+/// Replace a tenant's usage limits in a pool. The default value removes them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetUsageLimits {
+    pub tenant: TenantName,
+    pub pool: PoolName,
+    pub limits: UsageLimits,
+}
+
+impl CommandHandler for SetUsageLimits {
+    fn feature_level(&self) -> u32 {
+        QUOTAS_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.set_usage_limits(&self.tenant, &self.pool, self.limits)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        format!("{}/{}", self.tenant, self.pool)
+    }
+
+    fn record(&self, _state: &State) -> Record {
+        Record::default()
+            .with("per_user_gpu_milli", &self.limits.per_user_gpu_milli)
+            .with("cpu_milli", &self.limits.cpu_milli)
+            .with("memory_mib", &self.limits.memory_mib)
+            .with("user_fair_share", &self.limits.user_fair_share)
     }
 }

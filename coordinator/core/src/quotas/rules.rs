@@ -10,7 +10,7 @@ use coordinator_admission::{Rejection, gpus};
 use platform_spec::{PoolName, TenantName, WorkloadSpec};
 use std::collections::BTreeMap;
 
-const MAX_QUOTA_MILLI: u64 = 1_000_000_000;
+pub(super) const MAX_QUOTA_MILLI: u64 = 1_000_000_000;
 
 /// A tenant's current borrowing and lending, in milli-GPUs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

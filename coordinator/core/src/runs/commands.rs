@@ -1,5 +1,8 @@
 //! Commands by which users control runs and agents report on them.
 
+pub use super::holds::{HoldRuns, ReleaseRuns, ReleaseSelection};
+pub use super::updates::{UpdateRuns, UpdatedRun};
+
 use super::RankEnd;
 use crate::audit::{Record, spec_record};
 use crate::state::{ApplyResult, CommandHandler, Event, State};

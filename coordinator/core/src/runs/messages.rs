@@ -1,6 +1,6 @@
-//! Messages that say how an attempt ended and when the run is retried.
+//! Messages that say how an attempt ended, and why a run is held.
 
-use super::run::{EndKind, MAX_LOSSES, RankEnd, Run};
+use super::run::{EndKind, Hold, MAX_LOSSES, RankEnd, Run};
 
 impl RankEnd {
     /// Describes the exit, for example `exited with 1: no such file`.
@@ -26,10 +26,20 @@ impl RankEnd {
     }
 }
 
+impl Hold {
+    /// Describes the hold, for example `held by ana: wrong labels`.
+    pub fn describe(&self) -> String {
+        match &self.reason {
+            Some(reason) => format!("held by {}: {reason}", self.by),
+            None => format!("held by {}", self.by),
+        }
+    }
+}
+
 impl Run {
     /// Describes why the run's restart is delayed after a failure or node loss. `None` if there is no delay.
     pub fn describe_hold(&self, now_us: u64) -> Option<String> {
-        let until_us = self.held_until_us?;
+        let until_us = self.held_until_us.filter(|_| self.hold.is_none())?;
         let last = self.last_attempt()?;
         let left_s = until_us.saturating_sub(now_us).div_ceil(1_000_000);
         let awaited: Vec<&str> = self.awaited_nodes().iter().map(|n| n.as_str()).collect();

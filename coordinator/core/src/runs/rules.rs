@@ -33,11 +33,20 @@ impl State {
         let mut admitted = runs::resolve(self.admission_context(tenant)?.with_role(role), spec)?;
         self.check_dependencies(&admitted.spec.after, tenant)?;
         self.check_secrets(&admitted.spec.secrets, tenant)?;
+        if let Some(exceeded) = self.exceeded_token_limit(&admitted.spec, |_| 0) {
+            return Err(exceeded.rejection());
+        }
+        admitted
+            .warnings
+            .extend(self.check_tag_owners(tenant, &admitted.spec)?);
         if let Some(rejection) = self.budget_rejection(tenant, &admitted.spec) {
             return Err(rejection);
         }
         let warnings = self.budget_warnings(tenant, &admitted.spec);
         admitted.warnings.extend(warnings);
+        admitted
+            .warnings
+            .extend(self.host_share_warning(tenant, &admitted.spec));
         Ok(admitted)
     }
 
@@ -74,6 +83,7 @@ impl State {
         user: &UserName,
         element: Option<ArrayElement>,
     ) -> RunId {
+        let spec = self.with_spender(spec, tenant, user);
         let predicted_ms = self.history.predict_ms(user, &spec);
         let id = RunId(self.next_run);
         self.next_run += 1;
@@ -99,6 +109,8 @@ impl State {
             home: None,
             prefetch: None,
             prefetch_failure: None,
+            warnings: Vec::new(),
+            hold: None,
         };
         self.live.insert(id);
         self.runs.insert(id, run);
@@ -113,6 +125,12 @@ impl State {
     }
 
     pub(crate) fn queue(&mut self, id: RunId) {
+        if self.runs.get(&id).is_some_and(|run| run.hold.is_some()) {
+            self.move_to_held(id);
+            self.fill_array_slots(id);
+            return;
+        }
+
         // A run that was preempted or has a retry delay usually returns to the node that has its data.
         let needs_prefetch = self.runs.get(&id).is_some_and(|run| {
             run.held_until_us.is_none()
@@ -135,6 +153,7 @@ impl State {
         };
         run.cancelled = Some(cancellation);
         run.prefetch = None;
+        run.hold = None;
         run.phase = RunPhase::Ended {
             outcome: RunOutcome::Cancelled,
             at_us: time_us,
@@ -230,6 +249,7 @@ impl State {
         let Some(run) = self.runs.get_mut(&id) else {
             return Vec::new();
         };
+        let was_bound_by_total = run.is_bound_by_total();
         let Some(attempt) = run.attempts.last_mut() else {
             return Vec::new();
         };
@@ -247,6 +267,8 @@ impl State {
             Some(RunOutcome::Cancelled)
         } else if end.kind.is_success() {
             Some(RunOutcome::Succeeded)
+        } else if run.expire_total_time_limit(was_bound_by_total) {
+            Some(RunOutcome::Failed)
         } else if matches!(stopping, Some(StopReason::Quarantined { .. })) {
             // Retry at once, but count toward `MAX_LOSSES`, so that a program cannot break every GPU in turn.
             run.losses += 1;
@@ -272,10 +294,12 @@ impl State {
         index_preemptible(&mut self.derived.preemptible, run, false);
         self.derived.active.remove(&id);
         self.derived.non_preemptible.remove(&id);
+        self.derived.without_gpus.remove(&id);
         self.derived.stopping.remove(&id);
         match final_outcome {
             Some(outcome) => {
                 run.held_until_us = None;
+                run.hold = None;
                 self.history.record(run, &outcome);
                 run.phase = RunPhase::Ended {
                     outcome,
@@ -318,7 +342,7 @@ fn attempt_end(attempt: &Attempt, is_by_time: bool) -> RankEnd {
         })
 }
 
-fn already_ended(id: RunId) -> Rejection {
+pub(super) fn already_ended(id: RunId) -> Rejection {
     Rejection::new(RejectionKind::Conflict, format!("{id} has already ended"))
         .hint(format!("see the result with: platform runs show {id}"))
 }

@@ -3,8 +3,8 @@
 use crate::prefetch::{Prefetch, RunData};
 use core::net::IpAddr;
 use platform_spec::{
-    ArrayElement, DeviceId, Epoch, Idleness, Justification, NodeName, PoolName, RankPhase, RunId,
-    TenantName, UserName, WorkloadSpec,
+    ArrayElement, DeviceId, Epoch, Idleness, Justification, NodeName, PoolName, RankPhase, Role,
+    RunId, TenantName, UserName, WorkloadSpec,
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -18,7 +18,8 @@ pub const MAX_STOP_WARNING_MS: u64 = 300_000;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Run {
     pub id: RunId,
-    /// Resolved specification. The precedence of a production run can change, and with it `preemptible`.
+    /// Resolved specification. Updates change its priority and time limits. The precedence of a production run can
+    /// change, and with it `preemptible`.
     pub spec: Arc<WorkloadSpec>,
     /// Tenant that is charged.
     pub tenant: TenantName,
@@ -57,6 +58,22 @@ pub struct Run {
     /// Why the run failed while it waited for its data sets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prefetch_failure: Option<Box<RankEnd>>,
+    /// Policy violations that were found after admission.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// Set from `runs hold` until the release or the run's end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Box<Hold>>,
+}
+
+/// A person's request that a run must not start.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Hold {
+    pub by: UserName,
+    pub reason: Option<String>,
+    pub at_us: u64,
+    /// Lowest role that may release the hold.
+    pub release_role: Role,
 }
 
 /// A request to cancel a run.
@@ -69,7 +86,7 @@ pub struct Cancellation {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunPhase {
-    /// Not in the queue yet: waiting for the runs it depends on, or for room under its array's concurrency limit.
+    /// Not in the queue: waiting for its dependencies, for a slot in its array, or for the release of a [`Hold`].
     Held,
     Queued,
     /// The latest attempt has been placed on nodes and has not ended.
@@ -143,6 +160,10 @@ pub enum StopReason {
     Idle,
     /// The node is being drained.
     Evicted,
+    /// A reservation of the node or its GPUs is about to start.
+    Reserved {
+        reservation: String,
+    },
     Quarantined {
         why: String,
     },
@@ -189,13 +210,17 @@ impl StopReason {
             | Self::Idle
             | Self::Stalled
             | Self::Evicted
+            | Self::Reserved { .. }
             | Self::Quarantined { .. } => None,
         }
     }
 
     /// Whether this is an eviction, quarantine or preemption, which requeues the run without using up a retry.
     pub fn is_platform_initiated(&self) -> bool {
-        matches!(self, Self::Evicted | Self::Quarantined { .. }) || self.preemptor().is_some()
+        matches!(
+            self,
+            Self::Evicted | Self::Reserved { .. } | Self::Quarantined { .. }
+        ) || self.preemptor().is_some()
     }
 }
 
@@ -227,6 +252,9 @@ pub struct Rank {
     /// Whether the rank's node was removed with data that it had not uploaded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_missing_uploads: bool,
+    /// The reserved CPUs and memory with their prices, once they have had a price.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub host_grants: Vec<DeviceGrant>,
 }
 
 /// The share of one device that is allocated to a rank, and its price.
@@ -306,7 +334,10 @@ impl EndKind {
 impl Run {
     /// Returns the person whose limits and budgets the run counts towards.
     pub fn person(&self) -> &UserName {
-        self.spec.spender.as_ref().map_or(&self.user, |spender| &spender.person)
+        self.spec
+            .spender
+            .as_ref()
+            .map_or(&self.user, |spender| &spender.person)
     }
 
     pub fn submitter_tenant(&self) -> &TenantName {
@@ -359,6 +390,7 @@ impl Run {
                         | StopReason::TimeSlice { .. }
                         | StopReason::Moved { .. }
                         | StopReason::Evicted
+                        | StopReason::Reserved { .. }
                 )
             )
     }
@@ -495,7 +527,7 @@ impl Rank {
 
     /// Returns the charge per microsecond, in the units of [`crate::budgets::CHARGE_PER_MICRO`].
     pub fn charge_rate(&self) -> u128 {
-        self.devices.iter().map(DeviceGrant::charge_rate).sum()
+        self.charged_grants().map(DeviceGrant::charge_rate).sum()
     }
 }
 

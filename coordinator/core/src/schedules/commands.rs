@@ -73,7 +73,7 @@ impl SetSchedule {
             failures: 0,
             history: VecDeque::new(),
         };
-        let check = schedule.data_check_spec(self.key.name.as_str());
+        let check = schedule.data_check_spec(self.key.name.as_str(), &state.pools);
         for spec in check.into_iter().chain([schedule.spec.clone()]) {
             state.admit(&self.key.tenant, Some(self.role), spec)?;
         }
@@ -189,7 +189,7 @@ impl SetSchedule {
 
 impl CommandHandler for SetSchedule {
     fn feature_level(&self) -> u32 {
-        PIPELINES_LEVEL
+        PIPELINES_LEVEL.max(self.spec.feature_level())
     }
 
     fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
@@ -339,6 +339,10 @@ impl CommandHandler for ChangeSchedule {
                 let owner = std::mem::replace(&mut schedule.owner, user.clone());
                 let tenant = std::mem::replace(&mut schedule.owners_tenant, users_tenant.clone());
                 schedule.former_owners.insert((owner, tenant));
+                if let Some(spender) = &mut schedule.spec.spender {
+                    spender.person = user.clone();
+                    spender.limited_tokens.clear();
+                }
                 resume(schedule, now_us);
             }
             ScheduleChange::Remove => {
@@ -599,7 +603,7 @@ impl CommandHandler for CheckData {
         let schedule = state.schedule(&self.key)?;
         let is_due = state.is_active(schedule) && schedule.is_check_due(now_us);
         let Some(spec) = schedule
-            .data_check_spec(self.key.name.as_str())
+            .data_check_spec(self.key.name.as_str(), &state.pools)
             .filter(|_| is_due)
         else {
             return Ok(Vec::new());

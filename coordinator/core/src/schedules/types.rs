@@ -2,7 +2,9 @@
 
 use coordinator_admission::{Rejection, RejectionKind};
 use platform_spec::datasets::DataInput;
-use platform_spec::{Overlap, RunId, ScheduleName, TenantName, Triggers, UserName, WorkloadSpec};
+use platform_spec::{
+    Overlap, Pool, PoolName, RunId, ScheduleName, TenantName, Triggers, UserName, WorkloadSpec,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -155,15 +157,31 @@ impl Schedule {
     }
 
     /// Builds the spec of the data check run. It has the scheduled run's packages, secrets and volumes, but no GPUs.
-    pub fn data_check_spec(&self, name: &str) -> Option<WorkloadSpec> {
+    pub fn data_check_spec(
+        &self,
+        name: &str,
+        pools: &BTreeMap<PoolName, Pool>,
+    ) -> Option<WorkloadSpec> {
         let address = &self.triggers.data.as_ref()?.address;
         let command = ["python", "-m", CHECK_MODULE, address];
         let mut helper = self.spec.helper_spec();
         helper.launch.volumes.clone_from(&self.spec.launch.volumes);
+
+        // Admission would reject a limit above a maximum. Without a pool in the spec, it has yet to choose one.
+        let is_candidate = |pool: &&Pool| match helper.pool {
+            Some(_) => helper.pools().any(|name| *name == pool.name),
+            None => pool.name == PoolName::default_pool() || pool.provisioning.is_some(),
+        };
+        let maximums_ms = pools
+            .values()
+            .filter(is_candidate)
+            .filter_map(|pool| pool.max_time_limit_ms);
+        let limit_ms = maximums_ms.fold(CHECK_TIMEOUT_MS, u64::min);
+
         Some(WorkloadSpec {
             name: format!("check data of {name}"),
             command: command.map(str::to_owned).into(),
-            time_limit_ms: Some(CHECK_TIMEOUT_MS),
+            time_limit_ms: Some(limit_ms),
             ..helper
         })
     }

@@ -4,7 +4,7 @@ use crate::audit::{Record, changes};
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{
     DEFAULT_IMAGE_LEVEL, HEALTH_LEVEL, HealthPolicy, PACKAGE_INDEXES_LEVEL, PEOPLE_LEVEL,
-    PRODUCTION_LEVEL, Policy, PoolName, PoolOrder,
+    PRODUCTION_LEVEL, Policy, PoolName, PoolOrder, QUOTAS_LEVEL,
 };
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +36,37 @@ impl CommandHandler for SetPool {
             .with("description", &self.description)
             .with("order", &self.order)
             .with("age_bound_ms", &self.age_bound_ms)
+    }
+}
+
+/// Sets or removes the maximum time limit of a pool. Submitted runs keep their limits.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct SetMaxTimeLimit {
+    pub pool: PoolName,
+    pub max_time_limit_ms: Option<u64>,
+}
+
+impl CommandHandler for SetMaxTimeLimit {
+    fn feature_level(&self) -> u32 {
+        QUOTAS_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.set_max_time_limit(&self.pool, self.max_time_limit_ms)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        self.pool.to_string()
+    }
+
+    fn record(&self, state: &State) -> Record {
+        let previous_ms = state
+            .pools
+            .get(&self.pool)
+            .and_then(|pool| pool.max_time_limit_ms);
+        Record::default()
+            .with("max_time_limit_ms", &self.max_time_limit_ms)
+            .with("previous_ms", &previous_ms)
     }
 }
 

@@ -6,7 +6,7 @@ use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::finance_policy;
 use coordinator_admission::runs::{self, priorities, unknown_pool};
 use coordinator_admission::{Rejection, RejectionKind, ensure, releases};
-use platform_spec::{Policy, Pool, ScheduledPrice, is_name};
+use platform_spec::{Policy, Pool, PoolName, ScheduledPrice, is_name};
 use std::collections::BTreeMap;
 
 const MAX_DESCRIPTION_BYTES: usize = 500;
@@ -68,6 +68,23 @@ impl State {
         if before != (pool.order, pool.age_bound_ms) {
             self.reorder_pool(name);
         }
+        Ok(vec![Event::SettingsChanged])
+    }
+
+    pub(super) fn set_max_time_limit(
+        &mut self,
+        name: &PoolName,
+        max_ms: Option<u64>,
+    ) -> ApplyResult {
+        ensure(max_ms != Some(0), || {
+            Rejection::invalid("a maximum time limit of 0 would end every run before it starts")
+                .allowed("more than 0, or no maximum")
+        })?;
+        let Some(pool) = self.pools.get_mut(name) else {
+            return Err(unknown_pool(name.as_str(), &self.pools));
+        };
+
+        pool.max_time_limit_ms = max_ms;
         Ok(vec![Event::SettingsChanged])
     }
 

@@ -3,7 +3,9 @@
 use super::types::{Profile, RefreshFailure, SsoExtension};
 use crate::audit::{Record, changes};
 use crate::state::{ApplyResult, CommandHandler, Event, State};
-use platform_spec::{OPERATIONS_LEVEL, PEOPLE_LEVEL, SignOnSettings, UserName};
+use platform_spec::{
+    OPERATIONS_LEVEL, PEOPLE_LEVEL, QUOTAS_LEVEL, Role, SignOnSettings, TenantName, UserName,
+};
 use serde::{Deserialize, Serialize};
 
 /// Sets the identity provider and the group mapping, or disables SSO.
@@ -21,6 +23,11 @@ pub struct SetSso {
 
 impl CommandHandler for SetSso {
     fn feature_level(&self) -> u32 {
+        let mut rules = self.settings.iter().flat_map(|settings| &settings.groups);
+        if rules.any(|rule| rule.role == Role::Auditor) {
+            return QUOTAS_LEVEL;
+        }
+
         match self.extension {
             Some(_) => OPERATIONS_LEVEL,
             None => PEOPLE_LEVEL,
@@ -92,7 +99,11 @@ fn access_record(state: &State, profile: &Profile) -> Record {
         Some(rule) => Record::default()
             .with("group", &rule.group)
             .with("tenant", &rule.tenant)
-            .with("role", rule.role.as_str()),
+            .with("role", rule.role.as_str())
+            .with(
+                "further_tenants",
+                &state.further_roles_of_groups(settings, &profile.groups),
+            ),
         None => Record::default().with("reason", "no group is mapped: access ends"),
     }
 }
@@ -184,5 +195,35 @@ impl CommandHandler for LinkAccount {
 
     fn record(&self, _before: &State) -> Record {
         Record::default().with("provider_subject", &self.subject)
+    }
+}
+
+/// Lets a person without an SSO account act in a further tenant. `RevokeAccess` ends the membership.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct GrantMembership {
+    pub user: UserName,
+    /// Tenant of the tokens with which the person logs in.
+    pub home: TenantName,
+    pub tenant: TenantName,
+    pub role: Role,
+}
+
+impl CommandHandler for GrantMembership {
+    fn feature_level(&self) -> u32 {
+        QUOTAS_LEVEL
+    }
+
+    fn apply(&self, state: &mut State, _actor: &str) -> ApplyResult {
+        state.grant_membership(self)
+    }
+
+    fn subject(&self, _events: &[Event]) -> String {
+        format!("{}@{}", self.user, self.tenant)
+    }
+
+    fn record(&self, _before: &State) -> Record {
+        Record::default()
+            .with("home", &self.home)
+            .with("role", self.role.as_str())
     }
 }

@@ -6,9 +6,12 @@
 use super::commands::{LinkAccount, RenewAccount, SetSso, SsoLogin};
 use super::types::{Account, Profile, SsoExtension};
 use crate::access::Token;
+use crate::notifications::ChannelOwner;
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::{Rejection, RejectionKind, ensure};
-use platform_spec::{GroupRule, Role, SignOnSettings, TenantName, UserName, without_tenant};
+use platform_spec::{
+    GroupRule, QUOTAS_LEVEL, Role, SignOnSettings, TenantName, UserName, without_tenant,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 const DAY_US: u64 = 24 * 3_600 * 1_000_000;
@@ -25,14 +28,17 @@ const MIN_TOKEN_TTL_MS: u64 = 2_000;
 const MAX_TOKEN_TTL_MS: u64 = 24 * 3_600 * 1000;
 
 impl Account {
-    /// Returns whether the account has all permissions that the token grants.
-    fn covers(&self, token: &Token) -> bool {
+    /// Returns whether the account has all permissions that the token grants. `further` has its further tenants.
+    fn covers(&self, token: &Token, further: &BTreeMap<TenantName, Role>) -> bool {
         let in_tenant = self.tenant == token.tenant || self.role == Role::PlatformAdmin;
         let required = match token.role {
             Role::Invitation => Role::TenantAdmin,
             role => role,
         };
-        self.active && in_tenant && self.role.includes(required)
+        let role = in_tenant
+            .then_some(&self.role)
+            .or(further.get(&token.tenant));
+        self.active && role.is_some_and(|role| role.includes(required))
     }
 
     fn confirm(&mut self, profile: &Profile, now_us: u64) {
@@ -111,7 +117,12 @@ impl State {
             let is_current = now_us < account.confirmed_us.saturating_add(UNCONFIRMED_TTL_US)
                 && !self.is_suspended(user, now_us);
             let in_tenant = account.tenant == *tenant || account.role == Role::PlatformAdmin;
-            return (account.active && is_current && in_tenant).then_some(account.role);
+            let role = if in_tenant {
+                Some(account.role)
+            } else {
+                self.further_roles_of_account(account).remove(tenant)
+            };
+            return role.filter(|_| account.active && is_current);
         }
         // A platform administrator can act in any tenant, unless the tenant has or had a user of the same name.
         let is_member = self.has_user(user, tenant);
@@ -120,12 +131,16 @@ impl State {
             false => token.role == Role::PlatformAdmin,
         });
         let valid = tokens.filter(|token| accept(token));
-        valid.map(|token| token.role).max()
+        valid
+            .map(|token| token.role)
+            .chain(self.granted_role(user, tenant, accept))
+            .max()
     }
 
-    /// Whether the tenant has a token of this user, valid or not.
+    /// Whether the tenant has a token or a granted membership of this user, valid or not.
     pub(crate) fn has_user(&self, user: &UserName, tenant: &TenantName) -> bool {
         self.tokens_of(user).any(|token| token.tenant == *tenant)
+            || self.home_tenant(user, tenant).is_some()
     }
 
     /// The tokens with this user name in all tenants, valid or not.
@@ -142,7 +157,8 @@ impl State {
             return Ok(());
         }
         let account = self.directory.accounts.get(user);
-        let is_covered = account.is_some_and(|account| account.covers(token));
+        let is_covered = account
+            .is_some_and(|account| account.covers(token, &self.further_roles_of_account(account)));
         ensure(is_covered || !self.directory.has_name(user), || {
             conflict(format!(
                 "{user} is an SSO user whose groups do not grant role {} in tenant {}",
@@ -204,7 +220,7 @@ impl State {
             self.admission_context(&rule.tenant)?;
             ensure(rule.role.is_user_role(), || {
                 Rejection::invalid(format!("role {} is not a user role", rule.role.as_str()))
-                    .allowed("viewer, member, tenant-admin, platform-admin")
+                    .allowed("viewer, member, tenant-admin, platform-admin, auditor")
             })?;
             let mut earlier = settings.groups[..index].iter();
             ensure(earlier.all(|other| other.group != *group), || {
@@ -386,7 +402,10 @@ impl State {
                 "subject {subject:?} is already linked to {name}"
             )));
         }
-        let mut tenants = self.tokens_of(user).map(|token| &token.tenant);
+        let mut tenants = self.tokens_of(user).map(|token| {
+            self.home_tenant(user, &token.tenant)
+                .unwrap_or(&token.tenant)
+        });
         let first = tenants.next();
         let is_one_person = tenants.all(|tenant| Some(tenant) == first);
         ensure(is_one_person || self.account(user).is_ok(), || {
@@ -419,8 +438,19 @@ impl State {
         let settings = self.directory.settings.as_ref();
         let former_tenant = account.tenant.clone();
         account.apply_mapping(settings);
-        self.notifications
-            .move_channels(user, &former_tenant, &account.tenant);
+
+        let account = &self.directory.accounts[user];
+        let further = self.further_roles_of_account(account);
+        // Channels stay in a tenant that the user still belongs to, and never join channels that may have their names.
+        let owner = ChannelOwner::User(user.clone(), account.tenant.clone());
+        let mut channels = self.notifications.channels.iter();
+        let has_channels =
+            self.rules() >= QUOTAS_LEVEL && channels.any(|channel| channel.key.owner == owner);
+        if !has_channels && !further.contains_key(&former_tenant) {
+            self.notifications
+                .move_channels(user, &former_tenant, &account.tenant);
+        }
+
         let ttl_us = settings.map_or(0, |settings| settings.token_life_ms * 1000);
         let valid_until_us = account.confirmed_us.saturating_add(ttl_us);
         let actor = format!("user:{user}");
@@ -432,13 +462,16 @@ impl State {
                 // Revoke the user's invitations that exceed their current access, or they could use one to regain it.
                 // Keep a tenant administrator's invitations to subtenants.
                 let is_creator = token.created_by.as_deref().map(without_tenant) == Some(&actor);
-                let below = || self.tenants.descendants(&account.tenant);
-                let administers = account.active && account.role == Role::TenantAdmin;
+                let mut roles = further.iter().chain([(&account.tenant, &account.role)]);
+                let is_above = |(root, role): (&TenantName, &Role)| {
+                    *role == Role::TenantAdmin
+                        && self.tenants.descendants(root).contains(&token.tenant)
+                };
                 token.revoked = is_creator
-                    && !account.covers(token)
-                    && !(administers && below().contains(&token.tenant));
+                    && !account.covers(token, &further)
+                    && !(account.active && roles.any(is_above));
             } else if token.user == *user && token.role.is_user_role() {
-                token.revoked = token.expires_us.is_some() && !account.covers(token);
+                token.revoked = token.expires_us.is_some() && !account.covers(token, &further);
             }
         }
         self.revoke_orphans(user);

@@ -51,6 +51,15 @@ impl Account {
     }
 }
 
+/// A membership in a further tenant, granted by a platform administrator.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Membership {
+    /// Tenant of the tokens with which the person logs in.
+    pub(super) home: TenantName,
+    /// `None` once the membership has ended. The record stays, so that the person cannot approve their earlier releases.
+    pub(super) role: Option<Role>,
+}
+
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub(crate) struct SsoDirectory {
     pub(super) settings: Option<SignOnSettings>,
@@ -63,11 +72,14 @@ pub(crate) struct SsoDirectory {
     /// When an upgrade introduced the limit on unconfirmed access. The limit counts from then at the earliest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) limited_since_us: Option<u64>,
+    /// Further tenants of people without an account, by user name and further tenant.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) memberships: BTreeMap<UserName, BTreeMap<TenantName, Membership>>,
 }
 
 impl SsoDirectory {
     pub(crate) fn is_empty(&self) -> bool {
-        self.settings.is_none() && self.accounts.is_empty()
+        self.settings.is_none() && self.accounts.is_empty() && self.memberships.is_empty()
     }
 
     pub(crate) fn has_name(&self, user: &UserName) -> bool {

@@ -36,6 +36,9 @@ impl State {
         match command.apply(self, &entry.actor) {
             Err(rejection) => vec![Event::Rejected { refusal: rejection }],
             Ok(events) => {
+                if events.contains(&Event::SettingsChanged) {
+                    self.update_share_ranges();
+                }
                 let events = self.with_consequences(events);
                 if self.rules >= PROVISIONING_LEVEL {
                     // A charge for a provisioned node's past may have crossed a threshold.
@@ -63,6 +66,7 @@ impl State {
     fn with_consequences(&mut self, mut events: Vec<Event>) -> Vec<Event> {
         let mut all = Vec::new();
         loop {
+            self.reconcile_reservations(&events);
             self.reconcile_pipelines(&mut events);
             self.reconcile_deployments(&mut events);
             let next = self.reconcile_jobs(&events);

@@ -9,7 +9,7 @@ use crate::budgets::Budgets;
 use crate::cluster::Cluster;
 use crate::costs::{FinanceHistory, NodeMeter};
 use crate::deletion::Deletions;
-use crate::deployments::Deployment;
+use crate::deployments::{Deployment, ReplicaMoves};
 use crate::fair_share;
 use crate::models::ModelVersionCounter;
 use crate::nodes::{BoundAgent, Node};
@@ -18,6 +18,7 @@ use crate::people::Roster;
 use crate::pipelines::Pipelines;
 use crate::provisioning::ProvisionedPool;
 use crate::queues::{Queues, RunHistory};
+use crate::reservations::AdvanceReservation;
 use crate::runs::Run;
 use crate::schedules::Schedules;
 use crate::secrets::Secrets;
@@ -73,6 +74,9 @@ pub struct State {
     /// Each tenant's recent GPU use, which decides the order in which tenants get GPUs beyond their quotas.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) recent: fair_share::RecentUseByPool,
+    /// Each person's latest starts, in tenants with fair share among users.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) user_starts: fair_share::UserStarts,
     #[serde(default)]
     pub(crate) arrays: BTreeMap<ArrayId, Array>,
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -97,6 +101,8 @@ pub struct State {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) volumes: BTreeMap<String, Volume>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) reservations: BTreeMap<String, AdvanceReservation>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) workspaces: BTreeMap<u64, Workspace>,
     /// Coordinators, join tokens and credentials.
     #[serde(default)]
@@ -106,6 +112,8 @@ pub struct State {
     pub(crate) agents: BTreeMap<NodeName, BoundAgent>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) deployments: BTreeMap<ModelName, Deployment>,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) replica_moves: ReplicaMoves,
     /// Latest version number assigned to each model.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) models: BTreeMap<ModelName, ModelVersionCounter>,
@@ -160,6 +168,7 @@ impl Default for State {
             finance_history: FinanceHistory::default(),
             history: RunHistory::default(),
             recent: BTreeMap::new(),
+            user_starts: BTreeMap::new(),
             arrays: BTreeMap::new(),
             archive: ArchiveSummary::default(),
             pipelines: Pipelines::default(),
@@ -171,10 +180,12 @@ impl Default for State {
             directory: SsoDirectory::default(),
             secrets: BTreeMap::new(),
             volumes: BTreeMap::new(),
+            reservations: BTreeMap::new(),
             workspaces: BTreeMap::new(),
             cluster: Cluster::default(),
             agents: BTreeMap::new(),
             deployments: BTreeMap::new(),
+            replica_moves: ReplicaMoves::default(),
             models: BTreeMap::new(),
             routes_index: 0,
             roster: Roster::default(),
@@ -309,6 +320,7 @@ impl State {
             derived: self.derived.clone(),
             history: RunHistory::default(),
             recent: self.recent.clone(),
+            user_starts: self.user_starts.clone(),
             arrays: self.arrays.clone(),
             archive: ArchiveSummary::default(),
             pipelines: Pipelines::default(),
@@ -320,10 +332,12 @@ impl State {
             directory: SsoDirectory::default(),
             secrets: BTreeMap::new(),
             volumes: self.volumes.clone(),
+            reservations: self.reservations.clone(),
             workspaces: BTreeMap::new(),
             cluster: Cluster::default(),
             agents: BTreeMap::new(),
             deployments: self.deployments.clone(),
+            replica_moves: self.replica_moves.clone(),
             models: BTreeMap::new(),
             roster: Roster::default(),
             storage: StorageState::default(),

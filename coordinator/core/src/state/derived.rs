@@ -5,7 +5,7 @@ use crate::dependencies::Dependents;
 use crate::nodes::Capacity;
 use crate::placement::Locality;
 use crate::queues::{Queues, Timers};
-use crate::quotas::ModelUse;
+use crate::quotas::{LimitedUse, ModelUse};
 use crate::runs::Run;
 use platform_spec::{ArrayId, PoolName, RunId, TenantName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +55,8 @@ pub(crate) struct DerivedIndexes {
     pub preemptible: PreemptibleRuns,
     /// Active runs that cannot be preempted.
     pub non_preemptible: BTreeSet<RunId>,
+    /// Active runs without GPUs.
+    pub without_gpus: BTreeSet<RunId>,
     /// Queued production runs for which quota is set aside, including those that are held.
     pub first_calls: BTreeSet<RunId>,
     /// Active runs that have been asked to stop.
@@ -69,6 +71,8 @@ pub(crate) struct DerivedIndexes {
     pub stopping_milli: BTreeMap<TenantName, BTreeMap<PoolName, u64>>,
     /// Usage by GPU model, for pools that have quotas per GPU model.
     pub model_use: ModelUse,
+    /// Usage of the people, tokens and tenants that have usage limits.
+    pub limited_use: LimitedUse,
     /// Runs that wait for dependencies.
     pub dependents: Dependents,
     /// Total GPU memory allocated to each ML model's runs, where the policy caps that total.

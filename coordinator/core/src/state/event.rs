@@ -92,6 +92,10 @@ pub enum Event {
     RunJustified {
         run: RunId,
     },
+    /// A run's priority, time limits or hold changed.
+    RunUpdated {
+        run: RunId,
+    },
     RunEnded {
         run: RunId,
     },

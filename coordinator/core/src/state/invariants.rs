@@ -152,6 +152,7 @@ impl State {
                     .last_attempt()
                     .is_some_and(|attempt| attempt.stopping.is_some());
             if in_queue != waits
+                || (run.hold.is_some() && !active && run.phase != RunPhase::Held)
                 || self.derived.awaiting_data.contains(&run.id) != run.prefetch.is_some()
                 || active != alive
                 || self.derived.active.contains(&run.id) != alive
@@ -191,6 +192,13 @@ impl State {
             );
             violations.push(violation("I6", detail));
         }
+        if self.derived.limited_use != fresh.derived.limited_use {
+            let detail = format!(
+                "use of usage limits differs after reindexing: {:?}",
+                self.derived.limited_use
+            );
+            violations.push(violation("I9", detail));
+        }
         if self.derived.preemptible != fresh.derived.preemptible {
             let detail = format!(
                 "preemptible runs are {:?}, expected {:?}",
@@ -199,6 +207,7 @@ impl State {
             violations.push(violation("I9", detail));
         }
         if self.derived.non_preemptible != fresh.derived.non_preemptible
+            || self.derived.without_gpus != fresh.derived.without_gpus
             || self.derived.first_calls != fresh.derived.first_calls
         {
             let detail = "non-preemptible runs differ after reindexing".to_owned();

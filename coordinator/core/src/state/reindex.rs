@@ -19,12 +19,15 @@ impl State {
         self.derived.active.clear();
         self.derived.preemptible.clear();
         self.derived.non_preemptible.clear();
+        self.derived.without_gpus.clear();
         self.derived.first_calls.clear();
         self.derived.stopping.clear();
         self.derived.preemptors.clear();
         self.derived.used_milli.clear();
         self.derived.stopping_milli.clear();
         self.derived.model_use = ModelUse::default();
+        // The order of the queues depends on these counts.
+        self.recount_limited_use();
         self.reindex_locality();
         self.reindex_arrays();
         let live: Vec<RunId> = self.live.iter().copied().collect();
@@ -48,6 +51,9 @@ impl State {
                 }
                 RunPhase::Active => {
                     self.derived.active.insert(id);
+                    if run.spec.gpu_milli() == 0 {
+                        self.derived.without_gpus.insert(id);
+                    }
                     if !run.spec.preemptible {
                         self.derived.non_preemptible.insert(id);
                     }

@@ -69,7 +69,7 @@ impl StartWorkspace {
 
 impl CommandHandler for StartWorkspace {
     fn feature_level(&self) -> u32 {
-        SERVICES_LEVEL
+        SERVICES_LEVEL.max(self.spec.feature_level())
     }
 
     fn apply(&self, state: &mut State, actor: &str) -> ApplyResult {

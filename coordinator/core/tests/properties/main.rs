@@ -441,6 +441,7 @@ impl History {
                 );
                 return;
             }
+            Step::ChangeRun(bytes) => run_changes::random_change(&self.world.state, bytes),
             Step::Cancel(pick) => {
                 let Some(run) = self.pick_run(pick) else {
                     return;

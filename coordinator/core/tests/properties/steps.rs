@@ -21,6 +21,8 @@ pub enum Step {
     End(u8, EndKind),
     Stale(u8),
     Cancel(u8),
+    /// Holds, releases or updates a run or an array.
+    ChangeRun([u8; 3]),
     Lose(u8),
     Register(u8, NodeChange),
     GiveUp(u8),
@@ -171,6 +173,7 @@ pub fn steps() -> impl Strategy<Value = Step> {
         6 => (any_u8(), ends()).prop_map(|(which, kind)| Step::End(which, kind)),
         1 => any_u8().prop_map(Step::Stale),
         2 => any_u8().prop_map(Step::Cancel),
+        5 => any::<[u8; 3]>().prop_map(Step::ChangeRun),
         1 => any_u8().prop_map(Step::Lose),
         2 => (any_u8(), prop_oneof![
             Just(NodeChange::Nothing),

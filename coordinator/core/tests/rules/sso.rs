@@ -432,3 +432,45 @@ fn declined_refresh_suspends_only_tokens_in_the_users_name() {
     world.now_us += DAY_US;
     assert_eq!(access(&world), [true; 3]);
 }
+
+#[test]
+fn login_acts_in_the_tenant_of_each_group_until_the_group_is_lost() {
+    let further = |world: &World, id: &str| {
+        let token = world.state.token(id).unwrap();
+        Vec::from_iter(world.state.further_roles(token, world.now_us))
+    };
+    let mut world = world();
+    world.accept(Command::AdoptRules(AdoptRules {
+        level: platform_spec::QUOTAS_LEVEL,
+    }));
+    world.accept(log_in("login", "s-1", "ana", &["leads", "vision"]));
+    world.accept(create("home", "ana", "nlp", Role::TenantAdmin));
+    world.accept(create("away", "ana", "vision", Role::Member));
+    world.accept(renew_ana(&world, &["leads", "vision"]));
+
+    assert_eq!(
+        further(&world, "login"),
+        [(tenant_name("vision"), Role::Member)]
+    );
+    assert_eq!(further(&world, "home"), []);
+    assert_eq!(anas_role(&world, "vision"), Some(Role::Member));
+    assert_eq!(identity(&world, "away"), "ana vision member");
+
+    world.accept(renew_ana(&world, &["leads"]));
+    assert_eq!(further(&world, "login"), []);
+    assert_eq!(anas_role(&world, "vision"), None);
+    assert_eq!(identity(&world, "away"), "-");
+}
+
+#[test]
+fn auditor_mapping_waits_for_the_upgrade_and_ends_other_access() {
+    let mut world = world();
+    world.accept(log_in("login", "s-1", "ana", &["nlp"]));
+    world.accept(create("script", "ana", "nlp", Role::Viewer));
+
+    let mapping = set(&world, |settings| settings.groups[0].role = Role::Auditor);
+    assert_eq!(mapping.feature_level(), platform_spec::QUOTAS_LEVEL);
+    world.accept(mapping);
+    assert_eq!(identity(&world, "login"), "ana nlp auditor");
+    assert_eq!(identity(&world, "script"), "-");
+}

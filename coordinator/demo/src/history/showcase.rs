@@ -548,6 +548,7 @@ fn deploy(
         cors_origins: Vec::new(),
         unhealthy_timeout_ms: None,
         max_body_bytes: None,
+        spender: None,
         access: None,
     });
     world.models.push(NewVersion {

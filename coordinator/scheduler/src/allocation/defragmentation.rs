@@ -6,7 +6,7 @@
 
 use crate::candidates::make_room;
 use crate::fit::fits_empty;
-use crate::placement::{Gang, Inventory};
+use crate::placement::{Gang, Inventory, Placer};
 use crate::plan::keep_earliest;
 use coordinator_admission::quotas::{self, QuotaStatus, tenant_and_ancestors};
 use coordinator_admission::runs::total_memory_caps;
@@ -15,6 +15,7 @@ use coordinator_core::placement::{Preemption, RankPlacement};
 use coordinator_core::runs::{Run, StopReason};
 use coordinator_core::state::State;
 use platform_spec::{NodeName, PoolName, RankDemand, TenantName};
+use std::borrow::Cow;
 use std::cmp::Reverse;
 
 /// Maximum milli-GPUs moved to make room for one run. Moving more would lose more work than an earlier start gains.
@@ -30,6 +31,7 @@ pub fn is_allowed(state: &State, pool: &PoolName) -> bool {
         run.last_pool() == Some(pool) && (is_moving || state.is_stopping_without_preemptor(run))
     };
     state.shares_time_across_tenants(pool)
+        && state.replica_move(pool).is_none()
         && state.provisioning(pool).is_none()
         && !state.tenants().has_model_quotas(pool)
         && !state.stopping_runs().any(blocks_moves)
@@ -73,6 +75,10 @@ impl<'a> MoveSearch<'a> {
 
     /// Returns the runs that must leave `node` for one rank to fit, smallest first.
     fn movers_on(&mut self, node: &Node) -> Option<Vec<&'a Run>> {
+        let node =
+            &*self
+                .state
+                .node_as_seen_by_preemptor(Cow::Borrowed(node), self.run, self.now_us)?;
         fits_empty(node, self.demand).ok()?;
         let runs = self.state.runs();
         let holders = node.members.iter().filter_map(|key| runs.get(&key.run));
@@ -83,7 +89,12 @@ impl<'a> MoveSearch<'a> {
     }
 
     fn may_move(&mut self, run: &Run) -> bool {
-        if !self.state.may_move_for(self.run, run) || self.is_capped(run) {
+        if !self.state.may_move_for(self.run, run)
+            || self
+                .state
+                .is_protected_by_reservation(run, self.run, self.now_us)
+            || self.is_capped(run)
+        {
             return false;
         }
         let from_us = self.state.exempt_until_us(run, self.run);
@@ -134,7 +145,12 @@ impl<'a> MoveSearch<'a> {
         let mut taken: Vec<(RankDemand, Vec<RankPlacement>)> = Vec::new();
         for run in std::iter::once(&self.run).chain(&movers) {
             let demand = self.state.demand_in(self.pool, &run.spec);
-            match inventory.take(&demand, Gang::of(run, &[])) {
+            match Placer::new(self.state, self.now_us).take(
+                inventory,
+                run,
+                &demand,
+                Gang::of(run, &[]),
+            ) {
                 Some(placed) => taken.push((demand, placed)),
                 None => break,
             }

@@ -4,9 +4,11 @@
 //! Past usage decays with a half-life, as in Kay and Lauder's fair share scheduler (Communications of the ACM, 1988).
 //! Within its quota, a tenant is ordered by current usage only.
 
-use coordinator_admission::quotas::{
-    MAX_TENANT_DEPTH, QuotaDimension, Tenant, Tenants, tenant_and_ancestors,
-};
+use super::usage_limits::{PlannedTokens, TenantLimits};
+use crate::plan::Plan;
+use coordinator_admission::quotas::{LimitKind, MAX_TENANT_DEPTH, QuotaDimension, Tenant, Tenants};
+use coordinator_core::queues::PlannedStarts;
+use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_spec::TenantName;
 use std::collections::BTreeMap;
@@ -23,6 +25,10 @@ pub struct PlannedUsage<'a> {
     dimension: QuotaDimension<'a>,
     positions: BTreeMap<&'a TenantName, usize>,
     cached: Vec<TenantUsage<'a>>,
+    /// Indexed like `cached`. `None` if no tenant has usage limits in the pool.
+    limits: Option<Vec<TenantLimits<'a>>>,
+    tokens: PlannedTokens,
+    no_starts: PlannedStarts,
 }
 
 struct TenantUsage<'a> {
@@ -53,9 +59,15 @@ pub enum Phase {
 
 impl<'a> PlannedUsage<'a> {
     pub fn new(state: &'a State, dimension: impl Into<QuotaDimension<'a>>) -> Self {
+        let dimension = dimension.into();
+        let has_limits =
+            dimension.model.is_none() && state.tenants().has_usage_limits(dimension.pool);
         Self {
             state,
-            dimension: dimension.into(),
+            dimension,
+            limits: has_limits.then(Vec::new),
+            tokens: PlannedTokens::default(),
+            no_starts: PlannedStarts::default(),
             positions: BTreeMap::new(),
             cached: Vec::new(),
         }
@@ -67,30 +79,32 @@ impl<'a> PlannedUsage<'a> {
 
     /// Caches a tenant and its ancestors. Returns the tenant's index, or `None` if it does not exist.
     pub fn load(&mut self, name: &TenantName) -> Option<usize> {
-        let mut missing: Vec<&'a Tenant> = Vec::new();
-        let mut parent = None;
-        for tenant in tenant_and_ancestors(self.state.tenants(), name) {
-            parent = self.positions.get(&tenant.name).copied();
-            if parent.is_some() {
-                break;
-            }
-            missing.push(tenant);
+        if let Some(position) = self.positions.get(name) {
+            return Some(*position);
         }
-        for tenant in missing.into_iter().rev() {
-            self.cached.push(TenantUsage {
-                tenant,
-                parent,
-                used_milli: self.state.used_on(&tenant.name, self.dimension),
-                nominated_milli: 0,
-                recent_milli: self.state.recent_milli(&tenant.name, self.dimension.pool),
-                quota_milli: tenant
-                    .quota(self.dimension)
-                    .map_or(0, |quota| quota.quota_milli),
-            });
-            parent = Some(self.cached.len() - 1);
-            self.positions.insert(&tenant.name, self.cached.len() - 1);
+
+        // The recursion ends, because the tenant tree has no cycles.
+        let tenant = self.state.tenants().get(name)?;
+        let parent = tenant.parent.as_ref().and_then(|parent| self.load(parent));
+        if let Some(limits) = &mut self.limits {
+            let above = parent.map(|parent| &limits[parent]);
+            let own = TenantLimits::new(self.state, tenant, self.dimension.pool, above);
+            limits.push(own);
         }
-        parent
+
+        let position = self.cached.len();
+        self.cached.push(TenantUsage {
+            tenant,
+            parent,
+            used_milli: self.state.used_on(name, self.dimension),
+            nominated_milli: 0,
+            recent_milli: self.state.recent_milli(name, self.dimension.pool),
+            quota_milli: tenant
+                .quota(self.dimension)
+                .map_or(0, |quota| quota.quota_milli),
+        });
+        self.positions.insert(&tenant.name, position);
+        Some(position)
     }
 
     /// Returns the milli-GPUs of a tenant's subtree, including planned runs and those awaiting preempted runs' GPUs.
@@ -120,6 +134,51 @@ impl<'a> PlannedUsage<'a> {
             cached.nominated_milli = cached.nominated_milli.saturating_add(milli);
             next = cached.parent;
         }
+    }
+
+    /// Returns the kind of usage limit that the run would exceed next to the runs that are already counted.
+    pub fn exceeded_limit(&mut self, run: &Run, plan: &Plan) -> Option<LimitKind> {
+        if self.tokens.is_exceeded(self.state, run, plan) {
+            return Some(LimitKind::TokenGpus);
+        }
+
+        let mut exceeded = None;
+        self.visit_limits(run, |limits, run| {
+            exceeded = exceeded.or_else(|| limits.exceeded(run))
+        });
+        exceeded.filter(|_| !run.spec.is_replacement())
+    }
+
+    /// Counts a proposed placement towards usage limits and fair share among users.
+    pub fn count_placed(&mut self, run: &Run) {
+        self.visit_limits(run, TenantLimits::add_placed);
+    }
+
+    /// Counts a waiting preemptor towards usage limits, so that it can start when its victims have exited.
+    pub fn count_preemptor(&mut self, run: &Run) {
+        self.tokens.add(run);
+        self.visit_limits(run, TenantLimits::add_preemptor);
+    }
+
+    /// Visits the run's tenant and its ancestors, up to the highest that has usage limits.
+    fn visit_limits(&mut self, run: &Run, mut visit: impl FnMut(&mut TenantLimits<'a>, &Run)) {
+        if self.limits.is_none() {
+            return;
+        }
+
+        let mut next = self.load(&run.tenant);
+        while let (Some(position), Some(limits)) = (next, &mut self.limits)
+            && limits[position].applies
+        {
+            visit(&mut limits[position], run);
+            next = self.cached[position].parent;
+        }
+    }
+
+    pub fn user_starts(&self, position: usize) -> &PlannedStarts {
+        self.limits
+            .as_ref()
+            .map_or(&self.no_starts, |limits| &limits[position].starts)
     }
 
     /// Returns the milli-GPUs of a tenant's subtree after this plan, excluding runs awaiting preempted runs' GPUs.

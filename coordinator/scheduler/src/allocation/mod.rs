@@ -5,7 +5,9 @@ mod device_models;
 mod fair_share;
 mod nominations;
 mod pass;
+mod tenant_cursor;
 mod tenant_order;
+mod usage_limits;
 
 pub(crate) use fair_share::{Phase, PlannedUsage, ShareKey};
 pub(crate) use nominations::Nomination;

@@ -4,7 +4,7 @@
 //! that finds no node therefore tries again, choosing before all the others. The new assignment is used if every
 //! preemptor still fits.
 
-use crate::placement::{Gang, Inventory};
+use crate::placement::{Gang, Inventory, Placer};
 use coordinator_core::placement::RankPlacement;
 use coordinator_core::runs::Run;
 use platform_spec::{RankDemand, RunId};
@@ -25,14 +25,16 @@ pub struct Preemptor<'a> {
 
 /// A pool's placements set aside for runs that preempted others. Each is subtracted from the caller's inventory.
 pub struct Nominations<'a> {
+    placer: Placer<'a>,
     /// Runs that are stopping for a reason other than preemption.
     leaving: Vec<&'a Run>,
     taken: Vec<(Preemptor<'a>, Nomination)>,
 }
 
 impl<'a> Nominations<'a> {
-    pub fn new(leaving: Vec<&'a Run>) -> Self {
+    pub fn new(placer: Placer<'a>, leaving: Vec<&'a Run>) -> Self {
         Self {
+            placer,
             leaving,
             taken: Vec::new(),
         }
@@ -78,7 +80,12 @@ impl<'a> Nominations<'a> {
             };
             ranks().for_each(|rank| inventory.release(rank));
             let nominated = variants.iter().find_map(|variant| {
-                let ranks = inventory.choose(variant, Gang::of(preemptor.run, &[]))?;
+                let ranks = self.placer.choose(
+                    inventory,
+                    preemptor.run,
+                    variant,
+                    Gang::of(preemptor.run, &[]),
+                )?;
                 let demand = variant.clone();
                 Some(Nomination { demand, ranks })
             });

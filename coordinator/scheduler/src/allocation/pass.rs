@@ -9,20 +9,22 @@ use super::defragmentation::{self, MoveSearch};
 use super::device_models::ModelQuotas;
 use super::fair_share::{Phase, PlannedUsage};
 use super::nominations::{Nomination, Nominations, Preemptor};
+use super::tenant_cursor::TenantCursor;
 use super::tenant_order::TenantOrder;
 use crate::backfill::{self, AvailabilityCache, MAX_RESERVATIONS, Reservation, Reserver};
+use crate::candidates::interleave_tenants;
 use crate::pipeline_limit;
-use crate::placement::{Gang, Inventory};
-use crate::plan::{MAX_BLOCKED_QUEUES, MAX_PLACEMENTS, Plan};
-use coordinator_admission::quotas::{self, QuotaDimension, QuotaStatus, Tenants};
+use crate::placement::{Gang, Inventory, Placer};
+use crate::plan::{MAX_PLACEMENTS, Plan};
+use coordinator_admission::quotas::{self, LimitKind, QuotaDimension, QuotaStatus, Tenants};
 use coordinator_admission::runs::total_memory_caps;
 use coordinator_core::placement::{Placement, Preemption, RankPlacement};
-use coordinator_core::queues::{QueuePosition, ShapeQueues};
+use coordinator_core::queues::ShapeQueues;
 use coordinator_core::runs::{Rank, Run};
 use coordinator_core::state::State;
 use platform_spec::{NodeName, PoolName, RankDemand, RunId, TenantName};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, btree_set};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum runs per pass that are checked for whether they can reclaim lent quota. Each check scans the tenants.
 const MAX_RECLAIM_CHECKS: usize = 32;
@@ -54,22 +56,10 @@ pub struct Pass<'a> {
     searches: usize,
     /// Set while placing preemptors. No reservations are made then, since they could take the capacity being freed.
     is_placing_preemptors: bool,
-    /// Number of runs checked for reclaimable quota so far.
-    reclaim_checks: usize,
+    /// The tenant of each run that has been checked for reclaimable quota. One tenant must not use up all checks.
+    reclaim_checks: Vec<TenantName>,
     /// Set while placing runs whose first choice is another pool. Such runs neither reserve nor preempt here.
     is_placing_fallbacks: bool,
-}
-
-/// Merges one tenant's queues of identical runs in scheduling order.
-struct TenantCursor<'a> {
-    /// The tenant's index in [`PlannedUsage`].
-    tenant: usize,
-    heads: BinaryHeap<Reverse<(QueuePosition, usize)>>,
-    queues: Vec<btree_set::Iter<'a, QueuePosition>>,
-    /// Queues whose next run would have to borrow quota. They are tried after all runs that are within quota.
-    borrowing: Vec<Reverse<(QueuePosition, usize)>>,
-    /// Number of queues that did not fit or hit a limit.
-    blocked: usize,
 }
 
 /// The result of trying to place one run.
@@ -79,8 +69,10 @@ enum Outcome {
     WouldBorrow,
     /// The run's queue is blocked by capacity or quota.
     Blocked,
-    /// The run's queue is blocked by a GPU memory cap, so freeing capacity would not help.
+    /// The run's queue is blocked by a GPU memory cap or a usage limit, so freeing capacity would not help.
     Capped,
+    /// The run's person is at their limit, but colleagues in its queue may start.
+    AtUserLimit,
     /// This run cannot start, but others in its queue may.
     Skipped,
 }
@@ -112,7 +104,7 @@ impl<'a> Pass<'a> {
             pipelines_left: None,
             searches: 0,
             is_placing_preemptors: false,
-            reclaim_checks: 0,
+            reclaim_checks: Vec::new(),
             is_placing_fallbacks: false,
         }
     }
@@ -163,7 +155,9 @@ impl<'a> Pass<'a> {
 
     fn moves_for(&mut self, id: RunId, phase: Phase, plan: &mut Plan) -> Option<Vec<Preemption>> {
         let run = self.state.runs().get(&id);
-        let run = run.filter(|_| !self.nominated.contains_key(&id))?;
+        let run = run.filter(|run| {
+            !self.nominated.contains_key(&id) && self.planned.exceeded_limit(run, plan).is_none()
+        })?;
         let mut search = MoveSearch {
             state: self.state,
             pool: self.pool,
@@ -225,6 +219,9 @@ impl<'a> Pass<'a> {
             if run.spec.pool.as_ref() != Some(self.pool) || self.is_skipped(run) {
                 continue;
             }
+            if self.state.exceeded_usage_limit(run, self.pool).is_some() {
+                continue;
+            }
             let victims = stopping.remove(&run.id).unwrap_or_default();
             let outcome = if self.placed.contains(&run.id) {
                 Outcome::Placed
@@ -234,8 +231,8 @@ impl<'a> Pass<'a> {
             match outcome {
                 // The preemptor started elsewhere, so its victims' capacity is available to other preemptors.
                 Outcome::Placed => leaving.extend(victims),
-                // Set no nodes aside for this run: it is blocked by a memory cap, not by capacity.
-                Outcome::Capped if victims.is_empty() => {}
+                // Set no nodes aside for this run: it is blocked by a cap or a limit, not by capacity.
+                Outcome::Capped | Outcome::AtUserLimit if victims.is_empty() => {}
                 _ => waiting.push(Preemptor { run, victims }),
             }
         }
@@ -250,7 +247,7 @@ impl<'a> Pass<'a> {
 
     /// Sets aside a placement for each run that quotas will allow to start once the runs it preempted have exited.
     fn nominate(&mut self, waiting: Vec<Preemptor<'a>>, leaving: Vec<&'a Run>) {
-        let mut nominations = Nominations::new(leaving);
+        let mut nominations = Nominations::new(Placer::new(self.state, self.now_us), leaving);
         for preemptor in waiting {
             let (run, has_victims) = (preemptor.run, !preemptor.victims.is_empty());
             let demand = self.state.demand_in(self.pool, &run.spec);
@@ -268,6 +265,7 @@ impl<'a> Pass<'a> {
             };
             self.planned
                 .add_nominated(&run.tenant, run.spec.gpu_milli());
+            self.planned.count_preemptor(run);
             self.models.add_nominated(run, &demand);
             let ranks = Vec::new();
             self.nominated.insert(run.id, Nomination { demand, ranks });
@@ -358,8 +356,11 @@ impl<'a> Pass<'a> {
             })
             .collect();
         self.run_phase(&mut cursors, Phase::Guaranteed, plan);
+        if !self.is_placing_fallbacks {
+            interleave_tenants(self.state, &mut self.blocked_heads);
+        }
         for cursor in &mut cursors {
-            cursor.heads = std::mem::take(&mut cursor.borrowing).into();
+            cursor.queues.resume_deferred();
         }
         self.run_phase(&mut cursors, Phase::Borrowing, plan);
 
@@ -400,15 +401,21 @@ impl<'a> Pass<'a> {
 
     fn run_phase(&mut self, cursors: &mut [TenantCursor<'a>], phase: Phase, plan: &mut Plan) {
         let mut order = TenantOrder::default();
-        for (position, cursor) in cursors.iter().enumerate() {
-            order.set(&self.planned, phase, cursor.tenant, position, cursor.next());
+        for (position, cursor) in cursors.iter_mut().enumerate() {
+            order.set(
+                &self.planned,
+                phase,
+                cursor.tenant,
+                position,
+                cursor.peek(&self.planned),
+            );
         }
         while let Some(position) = order.first() {
             if plan.placements.len() >= MAX_PLACEMENTS {
                 return;
             }
             let cursor = &mut cursors[position];
-            let Some(Reverse((place, queue))) = cursor.heads.pop() else {
+            let Some(place) = cursor.peek(&self.planned) else {
                 // Should be unreachable. Remove the tenant so that the loop terminates.
                 order.set(&self.planned, phase, cursor.tenant, position, None);
                 continue;
@@ -418,25 +425,24 @@ impl<'a> Pass<'a> {
                 _ => Outcome::Skipped,
             };
             match outcome {
-                Outcome::Placed | Outcome::Skipped => {
-                    if let Some(next) = cursor.queues[queue].next() {
-                        cursor.heads.push(Reverse((*next, queue)));
-                    }
-                }
-                Outcome::Capped => {}
-                Outcome::WouldBorrow => cursor.borrowing.push(Reverse((place, queue))),
+                Outcome::Placed | Outcome::Skipped => cursor.queues.advance(),
+                Outcome::AtUserLimit => cursor.queues.skip_user(),
+                Outcome::Capped => cursor.queues.close_queue(),
+                Outcome::WouldBorrow => cursor.queues.defer_queue(),
                 Outcome::Blocked => {
                     if !self.is_placing_fallbacks {
                         self.blocked_heads.push(place.run());
                     }
-                    cursor.blocked += 1;
-                    if cursor.blocked >= MAX_BLOCKED_QUEUES {
-                        cursor.heads.clear();
-                        cursor.borrowing.clear();
-                    }
+                    cursor.block_queue();
                 }
             }
-            order.set(&self.planned, phase, cursor.tenant, position, cursor.next());
+            order.set(
+                &self.planned,
+                phase,
+                cursor.tenant,
+                position,
+                cursor.peek(&self.planned),
+            );
         }
     }
 
@@ -453,6 +459,12 @@ impl<'a> Pass<'a> {
         if self.is_skipped(run) {
             return Outcome::Skipped;
         }
+        match self.planned.exceeded_limit(run, plan) {
+            Some(LimitKind::UserGpus) => return Outcome::AtUserLimit,
+            Some(_) => return Outcome::Capped,
+            None => {}
+        }
+
         let demand = self.state.demand_in(self.pool, &run.spec);
         if self.models.has_quotas() && demand.devices > 0 {
             return self.try_each_model(run, demand, phase, plan);
@@ -516,7 +528,7 @@ impl<'a> Pass<'a> {
 
     /// Checks whether quotas allow `demand` in this phase. On success, returns whether the run is within quota.
     fn check_quotas(&self, run: &Run, demand: &RankDemand, phase: Phase) -> Result<bool, Outcome> {
-        let mut would_borrow = false;
+        let mut would_borrow = self.state.borrows_host_resources(&run.spec, self.pool);
         for (dimension, planned, planned_milli) in self.dimensions(demand) {
             let used = |name: &TenantName| planned.used_milli(name);
             match self
@@ -555,13 +567,14 @@ impl<'a> Pass<'a> {
 
     /// Allocates capacity for the run. Returns `None` if it does not fit.
     fn allocate(&mut self, run: &Run, demand: &RankDemand, plan: &mut Plan) -> Option<Outcome> {
-        let requested = run.spec.gpu_milli();
         let placed = self.take(run, demand.clone(), plan)?;
+        let requested = self.state.granted_milli(&run.spec, &placed);
         if !self.charge_memory_caps(run, demand, &placed, plan) {
             self.inventory.deallocate(demand, &placed);
             return Some(Outcome::Capped);
         }
         self.planned.add(&run.tenant, requested);
+        self.planned.count_placed(run);
         self.planned_milli += requested;
         self.models.add(&run.tenant, demand, requested);
         self.placed.insert(run.id);
@@ -613,8 +626,10 @@ impl<'a> Pass<'a> {
         let open: Vec<usize> = (0..self.reserved.len())
             .filter(|index| self.reserved[*index].allows_backfill(run, self.now_us))
             .collect();
+        let excluded = self.state.nodes_vacated_for_others(run, self.pool);
+        let has_extra_nodes = excluded.is_empty() && self.state.replica_move(self.pool).is_some();
         let blocked = &self.blocked[open.len()];
-        if blocked.get(&demand).is_some_and(|min| ranks >= *min) {
+        if !has_extra_nodes && blocked.get(&demand).is_some_and(|min| ranks >= *min) {
             return None;
         }
         self.searches += 1;
@@ -629,13 +644,16 @@ impl<'a> Pass<'a> {
         let gang = Gang {
             data: (!run.spec.launch.data.is_empty()).then_some((self.state, run)),
             apart_from: &self.state.nodes_of_other_replicas(run, &plan.placements),
+            packs: self.state.packs_replica(run),
+            excluded,
             ..Gang::of(run, &near)
         };
-        let taken = self.inventory.take(&demand, gang);
+        let placer = Placer::new(self.state, self.now_us);
+        let taken = placer.take(self.inventory, run, &demand, gang);
         for index in &open {
             self.set_reserved(*index, true);
         }
-        if taken.is_none() {
+        if taken.is_none() && !placer.is_restricted(run) {
             self.blocked[open.len()].insert(demand, ranks);
         }
         taken
@@ -652,7 +670,8 @@ impl<'a> Pass<'a> {
         let is_due = backfill::due_us(self.state, run) <= self.now_us;
         let can_reclaim = guaranteed && self.can_reclaim(run, demand);
         let (inventory, reserver) = (&self.inventory, &mut self.reserver);
-        let is_available = |node: &NodeName| inventory.contains(node);
+        let excluded = self.state.nodes_vacated_for_others(run, self.pool);
+        let is_available = |node: &NodeName| inventory.contains(node) && !excluded.contains(node);
         let (placed, reserved) = (plan.placements.as_slice(), self.reserved.as_slice());
         let mut reservation = None;
         if can_reclaim {
@@ -670,12 +689,25 @@ impl<'a> Pass<'a> {
 
     /// Returns whether other tenants are borrowing quota that the run is entitled to.
     fn can_reclaim(&mut self, run: &Run, demand: &RankDemand) -> bool {
-        if self.reclaim_checks >= MAX_RECLAIM_CHECKS
+        let own_checks = self
+            .reclaim_checks
+            .iter()
+            .filter(|tenant| **tenant == run.tenant);
+        if self.reclaim_checks.len() >= MAX_RECLAIM_CHECKS
+            || own_checks.count() >= MAX_RECLAIM_CHECKS / 4
             || !(quotas::has_quotas(self.state.tenants(), self.pool) || self.models.has_quotas())
         {
             return false;
         }
-        self.reclaim_checks += 1;
+        self.reclaim_checks.push(run.tenant.clone());
+        if self.state.may_reclaim_host_resources(run, demand, |_, _| 0)
+            && self
+                .state
+                .host_borrowers(self.pool)
+                .any(|other| other.tenant != run.tenant)
+        {
+            return true;
+        }
         let holders = self.state.preemptible_runs(self.pool).into_iter().flatten();
         holders
             .map(|(tenant, _)| tenant)
@@ -753,36 +785,4 @@ fn planned_sums_mib(state: &State, plan: &Plan) -> BTreeMap<String, u64> {
         }
     }
     sums
-}
-
-impl<'a> TenantCursor<'a> {
-    /// Creates a cursor over a tenant's queues. If its budget is exhausted, keeps only CPU-only and production runs.
-    fn new(tenant: usize, queues: &'a ShapeQueues, is_stopped: bool) -> Self {
-        let mut heads = BinaryHeap::new();
-        let queues = queues
-            .iter()
-            .filter(|(shape, _)| {
-                !is_stopped || shape.demand.devices == 0 || shape.precedence.is_some()
-            })
-            .enumerate()
-            .map(|(position, (_, queue))| {
-                let mut places = queue.iter();
-                if let Some(first) = places.next() {
-                    heads.push(Reverse((*first, position)));
-                }
-                places
-            })
-            .collect();
-        Self {
-            tenant,
-            heads,
-            queues,
-            borrowing: Vec::new(),
-            blocked: 0,
-        }
-    }
-
-    fn next(&self) -> Option<QueuePosition> {
-        self.heads.peek().map(|Reverse((place, _))| *place)
-    }
 }

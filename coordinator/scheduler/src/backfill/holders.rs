@@ -96,10 +96,7 @@ impl EndTime {
     }
 
     fn of(run: &Run, attempt: &Attempt) -> Self {
-        let limit_us = run
-            .spec
-            .time_limit_ms
-            .map(|limit| limit.saturating_mul(1000));
+        let limit_us = run.time_limit_ms().map(|limit| limit.saturating_mul(1000));
         if attempt.stopping.is_some() {
             return Self::Stopping;
         }

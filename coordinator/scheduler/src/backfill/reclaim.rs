@@ -52,9 +52,13 @@ impl Reserver<'_> {
                 return other.spec.effective_priority() < run.spec.effective_priority()
                     && has_right();
             }
+            if state.borrows_host_resources(&other.spec, pool) {
+                return has_right();
+            }
             // Checking the tenant is enough, unless GPU model quotas make only some of its runs reclaimable.
             borrowers.contains(&other.tenant)
                 && other.can_be_preempted()
+                && !state.is_protected_by_reservation(other, run, self.now_us)
                 && (demand.only_model.is_none() || has_right())
         };
         let is_borrower = |tenant: &TenantName| borrowers.contains(tenant);
@@ -97,7 +101,9 @@ impl Reserver<'_> {
         name: &'n NodeName,
         can_preempt: &dyn Fn(&Run) -> bool,
     ) -> Option<ReclaimSlot<'n>> {
-        let node = self.state.nodes().get(name)?;
+        let node = &*self
+            .state
+            .node_as_seen_by(self.state.nodes().get(name)?, run, self.now_us)?;
         if run.spec.pool.as_ref() != Some(&node.description.pool)
             || !node.is_ready()
             || fits_empty(node, demand).is_err()

@@ -7,6 +7,7 @@ use coordinator_core::placement::{Placement, RankPlacement};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_spec::{NodeName, RankDemand, RunId};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum reservations per pool. Each withholds devices from all runs later in the scheduling order.
@@ -31,7 +32,7 @@ pub struct Reservation {
 impl Reservation {
     /// Returns whether `run`, if placed now, would end early enough to be allowed to use the reserved devices.
     pub fn allows_backfill(&self, run: &Run, now_us: u64) -> bool {
-        run.spec.time_limit_ms.is_some() && end_if_placed_us(run, now_us) <= self.backfill_until_us
+        run.time_limit_ms().is_some() && end_if_placed_us(run, now_us) <= self.backfill_until_us
     }
 
     /// Returns whether this reservation reclaims quota from borrowers that can be preempted now. The run then picks the
@@ -99,7 +100,7 @@ impl<'a> Reserver<'a> {
     ) -> Option<Reservation> {
         self.record_plan(placed, reserved);
         self.availability.refresh(self.state, demand, self.now_us);
-        let chosen = self.soonest(demand, run.spec.nodes as usize, is_available)?;
+        let chosen = self.soonest(run, demand, is_available)?;
         let (start_us, ..) = *chosen.last()?;
         Some(Reservation {
             run: run.id,
@@ -109,7 +110,7 @@ impl<'a> Reserver<'a> {
             backfill_until_us: self.backfill_until_us(run, demand, &chosen),
             ranks: chosen
                 .into_iter()
-                .map(|(_, _, name)| self.placement(demand, name))
+                .map(|(_, _, name)| self.placement(run, demand, name))
                 .collect(),
         })
     }
@@ -146,14 +147,15 @@ impl<'a> Reserver<'a> {
         }
     }
 
-    /// Returns the first `ranks` nodes to become available, in order.
+    /// Returns one node for each rank, in the order in which they become available.
     fn soonest(
         &self,
+        run: &Run,
         demand: &RankDemand,
-        ranks: usize,
         is_available: impl Fn(&NodeName) -> bool,
     ) -> Option<Vec<Candidate<'_>>> {
         let (order, _) = self.availability.last()?;
+        let ranks = run.spec.nodes as usize;
         if ranks == 0 || order.len() < ranks {
             return None;
         }
@@ -172,8 +174,11 @@ impl<'a> Reserver<'a> {
                         if !is_available(name) {
                             continue;
                         }
-                        if self.planned.contains_key(name) {
-                            let slot = self.slot_on(demand, name);
+                        let mut reservations = self.state.advance_reservations().values();
+                        if self.planned.contains_key(name)
+                            || reservations.any(|reserved| reserved.nodes.contains_key(name))
+                        {
+                            let slot = self.slot_on(run, demand, name);
                             changed.extend(slot.map(|slot| {
                                 (slot.start_us(self.now_us), slot.blocking_milli, name)
                             }));
@@ -188,17 +193,30 @@ impl<'a> Reserver<'a> {
     }
 
     /// Returns when and on which devices a rank first fits a node, given the plan's placements and reservations.
-    fn slot_on(&self, demand: &RankDemand, name: &NodeName) -> Option<Slot> {
+    fn slot_on(&self, run: &Run, demand: &RankDemand, name: &NodeName) -> Option<Slot> {
         let node = self.state.nodes().get(name)?;
         let (_, allocations) = self.availability.last()?;
         let planned = self.planned.get(name).into_iter().flatten();
         let allocations = allocations.get(name).into_iter().flatten().chain(planned);
-        earliest_slot(node, demand, allocations, self.now_us)
+        let slot_if_open_until = |until_us: u64| {
+            let open =
+                self.state
+                    .open_part_of(Cow::Borrowed(node), run.into(), self.now_us..=until_us)?;
+            earliest_slot(&open, demand, allocations.clone(), self.now_us)
+        };
+
+        let slot = slot_if_open_until(self.now_us)?;
+        let start_us = slot.start_us(self.now_us);
+        if start_us == UNKNOWN_US || self.state.advance_reservations().is_empty() {
+            return Some(slot);
+        }
+        // Keeping devices idle is pointless if an advance reservation closes them before the run can start.
+        slot_if_open_until(start_us)
     }
 
-    fn placement(&self, demand: &RankDemand, name: &NodeName) -> RankPlacement {
+    fn placement(&self, run: &Run, demand: &RankDemand, name: &NodeName) -> RankPlacement {
         let described = self.state.nodes().get(name);
-        let slot = self.slot_on(demand, name);
+        let slot = self.slot_on(run, demand, name);
         RankPlacement {
             node: name.clone(),
             devices: described
@@ -245,7 +263,7 @@ impl<'a> Reserver<'a> {
 
 /// Returns the latest end time of a run placed at `now_us`.
 fn end_if_placed_us(run: &Run, now_us: u64) -> u64 {
-    run.spec.time_limit_ms.map_or(UNKNOWN_US, |limit_ms| {
+    run.time_limit_ms().map_or(UNKNOWN_US, |limit_ms| {
         now_us
             .saturating_add(LIMIT_OVERHEAD_US)
             .saturating_add(limit_ms.saturating_mul(1000))

@@ -1,16 +1,20 @@
-//! Explains why a run is held by a dependency or by its array's concurrency limit.
+//! Explains why a run is held by a person, by a dependency or by its array's concurrency limit.
 
 use super::waiting::{WaitKind, WaitReason};
 use coordinator_core::arrays::Array;
-use coordinator_core::runs::{Run, RunPhase};
+use coordinator_core::runs::{Hold, Run, RunPhase};
 use coordinator_core::state::State;
-use platform_spec::{Dependency, DependencyCondition, Submission, WorkloadSpec};
+use platform_spec::{Dependency, DependencyCondition, Role, Submission, WorkloadSpec};
 
 /// Maximum dependencies named in the summary. The detailed reasons list all of them.
 const MAX_LISTED: usize = 3;
 
-/// Explains what keeps `run` out of the queue: its array's concurrency limit, or the runs that it depends on.
+/// Explains what keeps `run` out of the queue: a hold, its array's concurrency limit, or the runs that it depends on.
 pub fn explain(state: &State, run: &Run) -> Option<WaitReason> {
+    if let Some(hold) = &run.hold {
+        return Some(explain_hold(state, run, hold));
+    }
+
     let limited = run
         .element
         .as_ref()
@@ -18,6 +22,35 @@ pub fn explain(state: &State, run: &Run) -> Option<WaitReason> {
         .filter(|array| !state.array_awaits_dependencies(array))
         .and_then(|array| explain_array_limit(state, array, run));
     limited.or_else(|| explain_spec(state, &run.spec))
+}
+
+fn explain_hold(state: &State, run: &Run, hold: &Hold) -> WaitReason {
+    let zone = &state.policy().time_zone;
+    let mut reasons = vec![format!("on hold since {}", zone.text(hold.at_us))];
+    if let Some(dependencies) = explain_spec(state, &run.spec) {
+        reasons.push(format!("after its release, it {}", dependencies.summary));
+    }
+    if let Some(deadline_us) = run.start_by_us() {
+        reasons.push(format!(
+            "it is cancelled unless it starts by {}",
+            zone.text(deadline_us)
+        ));
+    }
+
+    let who = if hold.release_role == Role::Member {
+        "its owner".to_owned()
+    } else {
+        format!("a {}", hold.release_role.as_str())
+    };
+    WaitReason {
+        tier: WaitKind::Held,
+        summary: hold.describe(),
+        reasons,
+        hint: Some(format!(
+            "{who} can release it with: platform runs release {}",
+            run.id
+        )),
+    }
 }
 
 fn explain_array_limit(state: &State, array: &Array, run: &Run) -> Option<WaitReason> {

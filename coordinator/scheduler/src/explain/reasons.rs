@@ -1,12 +1,15 @@
 //! Builds a wait explanation: its category, node counts by missing resource, and a hint.
 
+use super::advance_reservations::ClosedReservations;
+use super::usage_limits::{self, submitted_by};
 use super::waiting::{WaitKind, WaitReason};
-use super::{data, fallback_pools, missing_nodes, order, provisioned, reserved};
+use super::{data, fallback_pools, guarantee, missing_nodes, order, provisioned, reserved};
 use crate::fit::explain_now;
 use coordinator_admission::gpus;
 use coordinator_admission::quotas::{self, QuotaDimension, QuotaStatus};
 use coordinator_admission::runs::{Shortfall, min_memory_mib};
 use coordinator_core::nodes::Node;
+use coordinator_core::reservations::Applicant;
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
 use platform_spec::{PoolName, RankDemand, TenantName, WorkloadSpec};
@@ -69,13 +72,19 @@ pub fn explain(state: &State, run: &Run) -> WaitReason {
             hint: None,
         };
     }
-    let mut waiting = explain_spec(state, &run.spec, &run.tenant);
+    let mut waiting = explain_spec(state, &submitted_by(&run.spec, &run.user), &run.tenant);
     waiting.reasons.extend(order::describe(state, run));
+    waiting
+        .reasons
+        .extend(usage_limits::describe_fair_share(state, run));
+    guarantee::explain_move(state, run, &mut waiting);
     if matches!(
         waiting.tier,
         WaitKind::WaitingForCapacity | WaitKind::WaitingForGang
     ) {
-        waiting.reasons.extend(describe_victims(state, run));
+        waiting.reasons.extend(
+            guarantee::describe_obstacles(state, run).or_else(|| describe_victims(state, run)),
+        );
         if run
             .spec
             .pools()
@@ -149,6 +158,8 @@ fn allowed_variants(
     tenant: &TenantName,
     pool: &PoolName,
 ) -> Result<Vec<RankDemand>, WaitReason> {
+    usage_limits::check(state, spec, tenant, pool)?;
+
     let mut allowed = Vec::new();
     let mut blocked: Option<WaitReason> = None;
     for variant in state.demand_variants(spec) {
@@ -314,9 +325,10 @@ pub fn blocking_limit(state: &State, run: &Run) -> Option<String> {
     if let Some(rejection) = state.budget_rejection(&run.tenant, &run.spec) {
         return Some(rejection.message);
     }
+    let spec = submitted_by(&run.spec, &run.user);
     let mut first = None;
     for pool in run.spec.pools() {
-        let waiting = allowed_variants(state, &run.spec.in_pool(pool), &run.tenant, pool).err()?;
+        let waiting = allowed_variants(state, &spec.in_pool(pool), &run.tenant, pool).err()?;
         first.get_or_insert(waiting.summary);
     }
     first
@@ -360,6 +372,12 @@ fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> W
             ),
         };
     }
+
+    let closed = ClosedReservations::new(state, Applicant::new(tenant, spec), &pool, &variants);
+    if let Some(waiting) = closed.blocking() {
+        return waiting;
+    }
+
     let mut counts: BTreeMap<Shortfall, usize> = BTreeMap::new();
     // With per-model quotas all ranks must use one device model, so count fitting nodes per model.
     let mut fitting_by_variant = vec![0_usize; variants.len()];
@@ -371,7 +389,10 @@ fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> W
     {
         total += 1;
         let verdict = if node.is_ready() {
-            fits_any_variant(node, &variants, &mut fitting_by_variant)
+            let Some(open) = closed.open_part_of(node) else {
+                continue;
+            };
+            fits_any_variant(&open, &variants, &mut fitting_by_variant)
         } else {
             Err(Shortfall::NotReady)
         };
@@ -389,6 +410,7 @@ fn explain_in_pool(state: &State, spec: &WorkloadSpec, tenant: &TenantName) -> W
         .iter()
         .map(|(shortfall, count)| format!("{count} of {total} nodes: {}", shortfall.description()))
         .collect();
+    reasons.extend(closed.reasons());
     if counts.contains_key(&Shortfall::DriverReserve) {
         reasons.push(format!(
             "{} MiB of each shared GPU are reserved for the driver",

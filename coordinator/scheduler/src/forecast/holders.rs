@@ -1,10 +1,12 @@
 //! Finds the runs that block a waiting run, and their latest end times.
 
 use coordinator_admission::quotas::{self, QuotaDimension, QuotaStatus, tenant_and_ancestors};
-use coordinator_core::runs::Run;
+use coordinator_core::nodes::{Node, fits_now};
+use coordinator_core::runs::{Rank, Run};
 use coordinator_core::state::State;
-use platform_spec::TenantName;
 use platform_spec::estimates::BlockingRun;
+use platform_spec::{NodeName, RankDemand, TenantName};
+use std::collections::BTreeSet;
 
 /// Maximum blocking runs listed, earliest end first.
 const MAX_HOLDERS: usize = 5;
@@ -57,6 +59,16 @@ pub fn of(state: &State, run: &Run) -> (Vec<BlockingRun>, u64) {
             Bottleneck::Quota(tenant, dimension.model)
         });
     let demand = state.policy().demand(&run.spec);
+    // Where enough GPUs are idle, it is CPUs or memory that the run lacks.
+    let short_of_host: BTreeSet<&NodeName> = state
+        .nodes_with_idle(pool, demand.gpu_milli())
+        .filter(|node| limit.is_none() && !needs_nodes && lacks_only_host_resources(node, &demand))
+        .map(|node| &node.description.name)
+        .collect();
+    let holds_host = |rank: &Rank| {
+        (rank.cpu_milli > 0 || rank.memory_mib > 0) && short_of_host.contains(&rank.node)
+    };
+
     let mut holders: Vec<_> = state
         .active_runs()
         .filter(|holder| holder.last_pool() == Some(pool))
@@ -75,7 +87,11 @@ pub fn of(state: &State, run: &Run) -> (Vec<BlockingRun>, u64) {
                 })
                 .map(|grant| u64::from(grant.share_milli))
                 .sum();
-            (held_milli > 0 || needs_nodes && limit.is_none())
+            let holds_gpus = held_milli > 0
+                && holder
+                    .live_ranks()
+                    .any(|rank| !short_of_host.contains(&rank.node));
+            (holds_gpus || holder.live_ranks().any(holds_host) || needs_nodes && limit.is_none())
                 .then(|| (end_bound(holder), held_milli, holder))
         })
         .collect();
@@ -101,6 +117,15 @@ pub fn of(state: &State, run: &Run) -> (Vec<BlockingRun>, u64) {
     (first.collect(), more as u64)
 }
 
+fn lacks_only_host_resources(node: &Node, demand: &RankDemand) -> bool {
+    let gpus_only = || RankDemand {
+        cpu_milli: 0,
+        memory_mib: 0,
+        ..demand.clone()
+    };
+    fits_now(node, demand).is_err() && fits_now(node, &gpus_only()).is_ok()
+}
+
 /// Returns the latest time at which an active run releases its devices.
 pub fn end_bound(run: &Run) -> EndBound {
     let Some(attempt) = run.last_attempt() else {
@@ -109,7 +134,7 @@ pub fn end_bound(run: &Run) -> EndBound {
     if attempt.stopping.is_some() {
         return EndBound::Stopping;
     }
-    match (run.spec.time_limit_ms, attempt.started_us) {
+    match (run.time_limit_ms(), attempt.started_us) {
         (None, _) => EndBound::NoLimit,
         (Some(limit_ms), None) => EndBound::AfterStart {
             limit_us: limit_ms.saturating_mul(1000),

@@ -5,7 +5,7 @@ use coordinator_admission::gpus;
 use coordinator_admission::quotas::{
     self, QuotaDimension, QuotaStatus, Tenant, tenant_and_ancestors,
 };
-use coordinator_core::queues::{QueuePosition, ShapeQueues};
+use coordinator_core::queues::{QueuePosition, ShapeQueues, first_position};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_spec::estimates::Position;
@@ -139,7 +139,7 @@ fn order_key(
     tenant: &TenantName,
     queues: &ShapeQueues,
 ) -> Option<OrderKey> {
-    let first = queues.values().filter_map(|queue| queue.first()).min()?;
+    let first = first_position(queues)?;
     let spec = &state.runs().get(&first.run())?.spec;
     let requested = spec.gpu_milli();
     let status_on = |dimension: QuotaDimension<'_>| {
@@ -156,5 +156,5 @@ fn order_key(
         .iter()
         .filter_map(|variant| state.dimensions(pool, variant).map(status_on).max());
     let status = statuses.min()?;
-    Some((status, planned.share_key(tenant, status.phase()), *first))
+    Some((status, planned.share_key(tenant, status.phase()), first))
 }

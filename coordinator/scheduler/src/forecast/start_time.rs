@@ -160,6 +160,7 @@ fn simulate_start(
         })
         .collect();
     for plans_made in 0..MAX_PLANS {
+        dry_run.fire_reservation_timers();
         let plan = dry_run.plan();
         for preemption in &plan.preemptions {
             dry_run.end(preemption.run, &EndKind::Stopped);
@@ -178,7 +179,11 @@ fn simulate_start(
         }
         // The number of simulated plans is limited, so end runs in batches large enough to end them all.
         let batch_size = ends.len().div_ceil((MAX_PLANS - 1 - plans_made).max(1));
-        let replan_us = plan.replan_at_us.filter(|at_us| *at_us > dry_run.now_us());
+        let timers_us = plan
+            .replan_at_us
+            .into_iter()
+            .chain(dry_run.state().next_reservation_timer_us());
+        let replan_us = timers_us.filter(|at_us| *at_us > dry_run.now_us()).min();
         match (ends.first(), replan_us) {
             (Some((end_us, ..)), Some(replan_us)) if replan_us < *end_us => {
                 dry_run.advance_to(replan_us);

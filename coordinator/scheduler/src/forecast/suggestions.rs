@@ -5,7 +5,7 @@
 
 use crate::backfill::Reservation;
 use crate::dry_run::DryRun;
-use crate::explain::{WaitKind, explain_spec};
+use crate::explain::{WaitKind, explain_spec, submitted_by};
 use crate::plan::Plan;
 use coordinator_admission::{gpus, runs};
 use coordinator_core::runs::Run;
@@ -175,7 +175,13 @@ impl Suggester<'_> {
 
     /// Returns whether there is capacity for `spec` now, without planning and ignoring the runs ahead in the queue.
     fn has_room(&self, spec: &WorkloadSpec) -> bool {
-        explain_spec(self.state, spec, &self.run.tenant).tier == WaitKind::NextPlan
+        explain_spec(
+            self.state,
+            &submitted_by(spec, &self.run.user),
+            &self.run.tenant,
+        )
+        .tier
+            == WaitKind::NextPlan
     }
 
     fn propose(

@@ -8,6 +8,7 @@ pub mod engine_demand;
 pub mod idle;
 pub mod liveness;
 pub mod production;
+mod replica_moves;
 mod rolling_update;
 pub mod stalls;
 pub mod trials;

@@ -1,12 +1,12 @@
-//! What deployments need as time passes: start timeouts, room for blocked replicas, and notices of outages.
+//! What deployments need as time passes: start timeouts, room for blocked replicas, moves, and notices of outages.
 
-use super::rolling_update;
+use super::{replica_moves, rolling_update};
 use crate::explain::outage_cause;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::deployments::{Deployment, ReleasePhase};
 use coordinator_core::state::State;
-use platform_spec::PRODUCTION_LEVEL;
 use platform_spec::services::Health;
+use platform_spec::{PRODUCTION_LEVEL, QUOTAS_LEVEL};
 
 /// How long an outage lasts before subscribers are notified. A replica that is back sooner needs nobody's attention.
 pub const DOWN_NOTICE_US: u64 = 10_000_000;
@@ -36,6 +36,10 @@ pub fn due_commands(state: &State, now_us: u64) -> Vec<Command> {
             due.extend(needs_entry.then_some(Command::Tick));
             due.extend(outage_notice(state, deployment, now_us));
         }
+    }
+
+    if state.rules() >= QUOTAS_LEVEL {
+        due.extend(replica_moves::due_commands(state, now_us));
     }
     due
 }

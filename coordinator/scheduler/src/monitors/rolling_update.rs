@@ -313,7 +313,11 @@ impl<'a> RoomCheck<'a> {
     }
 
     fn fits_node(&self, node: &Node, replicas: &[&Run]) -> bool {
-        if !node.is_ready() || node.description.pool != *self.pool {
+        let is_vacated = self
+            .state
+            .nodes_vacated_for_others(self.run, self.pool)
+            .contains(&node.description.name);
+        if is_vacated || !node.is_ready() || node.description.pool != *self.pool {
             return false;
         }
 
@@ -325,6 +329,9 @@ impl<'a> RoomCheck<'a> {
             })
             .collect();
         gone.extend(replicas);
-        fits_without(node, &self.demand, &gone)
+        let open = self
+            .state
+            .node_as_seen_by(node, self.run, self.state.time_us());
+        open.is_some_and(|node| fits_without(&node, &self.demand, &gone))
     }
 }

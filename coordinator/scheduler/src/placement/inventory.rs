@@ -8,7 +8,7 @@ use super::mix::Mix;
 use super::ranking::{ClassId, Ranking, TieBreaker};
 use super::shape::Shape;
 use super::topology::{self, Gang};
-use super::valuation::{self, MemoryNeeds, Valuation};
+use super::valuation::{self, DeviceNeeds, Valuation};
 use coordinator_admission::{DeviceTopology, NodeDescription};
 use coordinator_core::nodes::{DeviceGrants, Node};
 use coordinator_core::placement::RankPlacement;
@@ -332,6 +332,34 @@ impl Inventory {
         self.enter_class(position);
     }
 
+    /// Makes some devices of a node unusable, or the entire node if `devices` is `None`. Each call must be undone by
+    /// one with `is_withheld` false.
+    pub(super) fn set_withheld(
+        &mut self,
+        name: &NodeName,
+        devices: Option<&BTreeSet<DeviceId>>,
+        is_withheld: bool,
+    ) {
+        let Some(position) = self.positions.get(name).copied() else {
+            return;
+        };
+        self.leave_class(position);
+
+        let sign: i32 = if is_withheld { -1 } else { 1 };
+        let node = &mut self.nodes[position as usize];
+        if let Some(devices) = devices {
+            let slots = node.device_ids.iter().zip(&mut node.devices);
+            for (_, device) in slots.filter(|(id, _)| devices.contains(*id)) {
+                device.share_milli += sign * WHOLE_DEVICE_MILLI as i32;
+            }
+        } else {
+            // An overcommitted node takes no run, not even one that requests no CPUs.
+            let cpu_milli = self.catalogue.layouts[node.layout as usize].cpu_milli;
+            node.cpu_milli += i64::from(sign) * (signed(cpu_milli) + 1);
+        }
+        self.enter_class(position);
+    }
+
     /// Undoes [`Self::take`], skipping nodes and devices that have since been removed.
     pub fn deallocate(&mut self, demand: impl Into<Shape>, ranks: &[RankPlacement]) {
         self.change_ranks(demand, ranks, 1);
@@ -365,20 +393,21 @@ impl Inventory {
             touched.push(self.nodes[position as usize].name.clone());
         }
         let ranking = &mut self.rankings[ranking];
-        let (cpu_milli, memory_mib, share_milli) = (
+        let (cpu_milli, memory_mib) = (
             signed(ranking.shape.cpu_milli),
             signed(ranking.shape.memory_mib),
-            i32::try_from(ranking.shape.share_milli).unwrap_or(i32::MAX),
         );
-        let needs: &MemoryNeeds = ranking.needs(&self.catalogue);
+        let needs: &DeviceNeeds = ranking.needs(&self.catalogue);
         let node = &mut self.nodes[position as usize];
         node.cpu_milli = node.cpu_milli.saturating_add(sign * cpu_milli);
         node.memory_mib = node.memory_mib.saturating_add(sign * memory_mib);
         for device in devices {
             let device = &mut node.devices[*device];
-            let need_mib = valuation::required_mib(needs, device.kind).unwrap_or(0);
-            device.share_milli = device.share_milli.saturating_add(sign as i32 * share_milli);
-            device.memory_mib = device.memory_mib.saturating_add(sign * need_mib);
+            let need = valuation::need_on(needs, device.kind).unwrap_or_default();
+            device.share_milli = device
+                .share_milli
+                .saturating_add(sign as i32 * need.share_milli);
+            device.memory_mib = device.memory_mib.saturating_add(sign * need.memory_mib);
         }
         self.enter_class(position);
     }

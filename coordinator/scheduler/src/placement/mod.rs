@@ -16,6 +16,7 @@ mod inventory;
 mod mix;
 mod prices;
 mod ranking;
+mod reserved;
 mod selection;
 mod shape;
 mod table;
@@ -26,5 +27,6 @@ mod valuation;
 
 pub use inventory::{FreeNode, Inventory};
 pub use mix::Mix;
+pub use reserved::Placer;
 pub use shape::Shape;
 pub use topology::Gang;

@@ -2,7 +2,7 @@
 
 use super::class::{Catalogue, signed};
 use super::shape::Shape;
-use super::valuation::MemoryNeeds;
+use super::valuation::{DeviceNeed, DeviceNeeds};
 use std::collections::BTreeSet;
 
 /// Index of a node class within one inventory.
@@ -20,8 +20,8 @@ pub(super) type RankingEntry = (u8, i64, TieBreaker, ClassId);
 #[derive(Debug, Clone)]
 pub(super) struct Ranking {
     pub shape: Shape,
-    /// MiB needed on each device kind.
-    needs: Vec<Option<i64>>,
+    /// Share and memory needed on each device kind.
+    needs: Vec<Option<DeviceNeed>>,
     pub ranked: BTreeSet<RankingEntry>,
     /// Number of entries of the inventory's `populated` log already processed.
     pub seen: usize,
@@ -43,11 +43,15 @@ impl Ranking {
         self.seen = 0;
     }
 
-    /// Returns the GPU memory that this ranking's resource request needs on each kind of device.
-    pub fn needs(&mut self, catalogue: &Catalogue) -> &MemoryNeeds {
+    /// Returns what this ranking's resource request needs on each kind of device.
+    pub fn needs(&mut self, catalogue: &Catalogue) -> &DeviceNeeds {
         for kind in &catalogue.kinds[self.needs.len()..] {
             let need = self.shape.required_mib(&kind.model, kind.memory_mib);
-            self.needs.push(need.map(signed));
+            self.needs.push(need.map(|need_mib| DeviceNeed {
+                share_milli:
+                    i32::try_from(self.shape.share_on(kind.memory_mib)).unwrap_or(i32::MAX),
+                memory_mib: signed(need_mib),
+            }));
         }
         &self.needs
     }

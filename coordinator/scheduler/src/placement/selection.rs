@@ -5,8 +5,7 @@ use super::inventory::{Inventory, NodeEntry};
 use super::ranking::{ClassId, Ranking, RankingEntry};
 use super::shape::Shape;
 use super::topology::{self, Gang};
-use super::valuation::{MemoryNeeds, can_take};
-use coordinator_admission::NodeDescription;
+use super::valuation::{DeviceNeeds, can_take};
 use coordinator_core::placement::RankPlacement;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
@@ -50,9 +49,11 @@ impl Inventory {
         let candidates = if across_racks || is_replica || gang.data.is_some() {
             usize::MAX
         } else {
-            ranks
+            ranks + gang.excluded.len()
         };
         let mut chosen = self.best(ranking, candidates);
+        chosen
+            .retain(|(_, position)| !gang.excluded.contains(&self.nodes[*position as usize].name));
         if chosen.len() < ranks {
             return None;
         }
@@ -70,9 +71,10 @@ impl Inventory {
             chosen.truncate(ranks);
         }
         if is_replica {
-            chosen = vec![self.farthest_from(gang.apart_from, &chosen)?];
+            chosen = vec![self.node_for_replica(gang, &chosen)?];
         } else if let ([first], false) = (chosen.as_mut_slice(), gang.near.is_empty())
             && !is_sorted_by_data
+            && gang.excluded.is_empty()
             && let Some(near) = self.best_near(ranking, gang.near)
         {
             *first = near;
@@ -127,18 +129,34 @@ impl Inventory {
         costs.len() > 1
     }
 
-    /// Returns the first candidate with the fewest of `others` on its node and, as a tie-breaker, in its rack.
-    fn farthest_from(
+    /// Returns the first candidate whose node, and then whose rack, is least crowded with the release's other replicas.
+    fn node_for_replica(
         &self,
-        others: &[&NodeDescription],
+        gang: Gang<'_>,
         candidates: &[(ClassId, u32)],
     ) -> Option<(ClassId, u32)> {
-        let racks: Vec<u32> = others.iter().filter_map(|at| self.rack_of(at)).collect();
+        let others = gang.apart_from;
+        let racks: Vec<u32> = others
+            .iter()
+            .filter_map(|other| self.rack_of(other))
+            .collect();
+        let tolerated = if gang.packs { others.len() / 2 } else { 0 };
+
         candidates.iter().copied().min_by_key(|(_, position)| {
             let node = &self.nodes[*position as usize];
-            let on_node = others.iter().filter(|other| other.name == node.name);
-            let in_rack = racks.iter().filter(|rack| Some(**rack) == node.rack);
-            (on_node.count(), in_rack.count())
+            let on_node = others
+                .iter()
+                .filter(|other| other.name == node.name)
+                .count();
+            let in_rack = racks
+                .iter()
+                .filter(|rack| Some(**rack) == node.rack)
+                .count();
+            (
+                on_node.saturating_sub(tolerated),
+                in_rack.saturating_sub(tolerated),
+                on_node == 0,
+            )
         })
     }
 
@@ -239,7 +257,7 @@ impl NodeEntry {
 }
 
 /// Returns how many NVLink islands beyond the first the request would span on a node in `state`.
-fn extra_islands(shape: &Shape, needs: &MemoryNeeds, state: &NodeState) -> u8 {
+fn extra_islands(shape: &Shape, needs: &DeviceNeeds, state: &NodeState) -> u8 {
     topology::extra_islands(
         &state.topology,
         |device| can_take(device, shape, needs),

@@ -1,6 +1,6 @@
 //! The resource request of one rank, as used by placement.
 
-use platform_spec::{RankDemand, matches_gpu_model};
+use platform_spec::{MemoryShare, RankDemand, matches_gpu_model};
 
 /// The resources that one rank needs on one node. Equal shapes share a ranking and a [`super::Mix`] entry.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -9,6 +9,8 @@ pub struct Shape {
     pub devices: u32,
     /// Share of each device, in thousandths.
     pub share_milli: u32,
+    /// Set if the share grows with the part of a device's memory that the rank takes.
+    pub memory_share: Option<MemoryShare>,
     /// Memory per device in MiB, or `None` for memory proportional to the share.
     pub gpu_memory_mib: Option<u64>,
     /// The policy's memory cap per device, in MiB.
@@ -32,6 +34,7 @@ impl From<&RankDemand> for Shape {
         Self {
             devices: demand.devices,
             share_milli: demand.share_milli,
+            memory_share: demand.memory_share,
             gpu_memory_mib: demand.gpu_memory_mib,
             gpu_memory_ceiling_mib: demand.gpu_memory_ceiling_mib,
             gpu_memory_reserve_mib: demand.gpu_memory_reserve_mib,
@@ -69,11 +72,16 @@ impl Shape {
         self.demand().memory_on(device_memory_mib)
     }
 
+    pub(super) fn share_on(&self, device_memory_mib: u64) -> u32 {
+        self.demand().share_on(device_memory_mib)
+    }
+
     /// Converts to a demand without device model constraints.
     fn demand(&self) -> RankDemand {
         RankDemand {
             devices: self.devices,
             share_milli: self.share_milli,
+            memory_share: self.memory_share,
             gpu_memory_mib: self.gpu_memory_mib,
             gpu_memory_ceiling_mib: self.gpu_memory_ceiling_mib,
             gpu_memory_reserve_mib: self.gpu_memory_reserve_mib,

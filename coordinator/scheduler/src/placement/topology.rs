@@ -26,6 +26,10 @@ pub struct Gang<'a> {
     /// For a model replica, the nodes of its release's other replicas. Avoiding these nodes, and then their racks,
     /// takes precedence over tight packing and over `near`.
     pub apart_from: &'a [&'a NodeDescription],
+    /// Whether a replica avoids only the nodes and racks that would get more than half of its release.
+    pub packs: bool,
+    /// Nodes that the run must not use.
+    pub excluded: &'a [NodeName],
 }
 
 impl<'a> Gang<'a> {
@@ -37,6 +41,8 @@ impl<'a> Gang<'a> {
             near,
             data: None,
             apart_from: &[],
+            packs: false,
+            excluded: &[],
         }
     }
 }
@@ -49,6 +55,8 @@ impl From<usize> for Gang<'static> {
             near: &[],
             data: None,
             apart_from: &[],
+            packs: false,
+            excluded: &[],
         }
     }
 }

@@ -17,8 +17,15 @@ pub enum Valuation {
     MixAware(Box<MixValues>),
 }
 
-/// GPU memory in MiB that a resource request needs on each kind of device, or `None` for unsuitable kinds.
-pub(super) type MemoryNeeds = [Option<i64>];
+/// What a resource request takes of one device.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct DeviceNeed {
+    pub share_milli: i32,
+    pub memory_mib: i64,
+}
+
+/// What a resource request needs on each kind of device, or `None` for unsuitable kinds.
+pub(super) type DeviceNeeds = [Option<DeviceNeed>];
 
 impl Valuation {
     pub(super) fn value(&mut self, catalogue: &Catalogue, state: &NodeState) -> i64 {
@@ -34,7 +41,7 @@ impl Valuation {
         &mut self,
         catalogue: &Catalogue,
         shape: &Shape,
-        needs: &MemoryNeeds,
+        needs: &DeviceNeeds,
         state: &NodeState,
         value: i64,
     ) -> Option<(i64, Vec<FreeDevice>)> {
@@ -82,7 +89,7 @@ impl Valuation {
                 let mut after = state.devices.clone();
                 let mut loss_of = |taken: &[FreeDevice]| {
                     after.clone_from(&state.devices);
-                    take(&mut after, taken, shape, needs);
+                    take(&mut after, taken, needs);
                     let rest =
                         values.value_of(catalogue, state.layout, cpu_milli, memory_mib, &after);
                     // Saturate, because an extreme workload mix can put both node values at the limits of `i64`.
@@ -105,15 +112,15 @@ impl Valuation {
 }
 
 /// Returns whether the GPU has enough free share and memory, leaving room for the memory reserved for its driver.
-pub(super) fn can_take(device: &FreeDevice, shape: &Shape, needs: &MemoryNeeds) -> bool {
-    required_mib(needs, device.kind).is_some_and(|need_mib| {
+pub(super) fn can_take(device: &FreeDevice, shape: &Shape, needs: &DeviceNeeds) -> bool {
+    need_on(needs, device.kind).is_some_and(|need| {
         let reserve_mib = signed(shape.gpu_memory_reserve_mib);
-        i64::from(device.share_milli) >= i64::from(shape.share_milli)
-            && device.memory_mib >= need_mib.saturating_add(reserve_mib)
+        device.share_milli >= need.share_milli
+            && device.memory_mib >= need.memory_mib.saturating_add(reserve_mib)
     })
 }
 
-pub(super) fn required_mib(needs: &MemoryNeeds, kind: KindId) -> Option<i64> {
+pub(super) fn need_on(needs: &DeviceNeeds, kind: KindId) -> Option<DeviceNeed> {
     needs.get(usize::from(kind)).copied().flatten()
 }
 
@@ -123,15 +130,16 @@ fn remaining(free: i64, requested: u64) -> Option<i64> {
     (free >= requested).then(|| free - requested)
 }
 
-fn take(devices: &mut [FreeDevice], taken: &[FreeDevice], shape: &Shape, needs: &MemoryNeeds) {
+fn take(devices: &mut [FreeDevice], taken: &[FreeDevice], needs: &DeviceNeeds) {
     let mut done = vec![false; devices.len()];
     for wanted in taken {
         let position = (0..devices.len()).find(|at| !done[*at] && devices[*at] == *wanted);
         if let Some(position) = position {
             done[position] = true;
             let device = &mut devices[position];
-            device.share_milli -= shape.share_milli as i32;
-            device.memory_mib -= required_mib(needs, device.kind).unwrap_or(0);
+            let need = need_on(needs, device.kind).unwrap_or_default();
+            device.share_milli -= need.share_milli;
+            device.memory_mib -= need.memory_mib;
         }
     }
 }

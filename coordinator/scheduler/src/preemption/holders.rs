@@ -23,8 +23,8 @@ pub(super) struct PreemptionContext<'a> {
     /// Milli-GPUs per tenant held by the runs that this plan preempts.
     pub(super) freed: TenantTotals,
     pub(super) nodes_taken: BTreeSet<NodeName>,
-    /// The run that each reserved node is reserved for.
-    pub(super) reserved: BTreeMap<&'a NodeName, RunId>,
+    /// The runs that have reserved devices of each node.
+    pub(super) reserved: BTreeMap<&'a NodeName, Vec<(RunId, &'a RankPlacement)>>,
     /// Victims already chosen in this plan.
     pub(super) stopped: BTreeSet<RunId>,
     /// Ranks that will start on each node once the runs preempted for them have exited.
@@ -65,14 +65,19 @@ impl<'a> PreemptionContext<'a> {
         }
     }
 
-    /// Returns whether the node is neither taken by an earlier preemptor nor reserved for another run.
-    /// Reservations do not hold against production.
-    pub(super) fn is_open_to(&self, run: &Run, node: &NodeName) -> bool {
-        let owner = self
+    /// Returns what is reserved on a node for other runs. Reservations do not hold against production.
+    pub(super) fn reserved_against(&self, run: &Run, node: &NodeName) -> Vec<&'a RankPlacement> {
+        let reserved = self
             .reserved
             .get(node)
-            .filter(|_| !run.spec.has_first_call());
-        !self.nodes_taken.contains(node) && owner.is_none_or(|owner| *owner == run.id)
+            .filter(|_| !run.spec.has_first_call())
+            .into_iter()
+            .flatten();
+        // A reservation holds only against those made after it.
+        reserved
+            .take_while(|(owner, _)| *owner != run.id)
+            .map(|(_, rank)| *rank)
+            .collect()
     }
 
     /// Returns the node as if the ranks that are waiting for preemptions on it were already allocated.

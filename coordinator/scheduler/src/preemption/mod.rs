@@ -6,11 +6,13 @@
 
 mod amounts;
 mod holders;
+mod obstacles;
 mod occupancy;
 mod propose;
 mod shortlist;
 mod trials;
 mod victims;
 
+pub(crate) use obstacles::{ObstacleSearch, Obstacles, guaranteed_demands};
 pub(crate) use occupancy::Occupancy;
 pub(crate) use propose::propose;

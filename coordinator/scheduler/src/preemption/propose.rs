@@ -3,8 +3,9 @@
 use super::holders::PreemptionContext;
 use super::occupancy::Occupancy;
 use super::victims::VictimSearch;
-use crate::allocation::Nomination;
+use crate::allocation::{Nomination, PlannedUsage};
 use crate::backfill::Reservation;
+use crate::candidates::MAX_PREEMPTORS;
 use crate::pipeline_limit;
 use crate::plan::Plan;
 use coordinator_admission::quotas::{MaxBorrowed, QuotaDimension};
@@ -12,9 +13,6 @@ use coordinator_core::placement::Preemption;
 use coordinator_core::state::State;
 use platform_spec::{PoolName, RunId, TenantName};
 use std::collections::{BTreeMap, VecDeque};
-
-/// Maximum blocked runs to seek victims for per round, because each search may scan the entire pool.
-const MAX_PREEMPTORS: usize = 32;
 
 /// Proposes runs to preempt for each blocked run, avoiding nodes held for preemptors or for runs within quota.
 ///
@@ -55,7 +53,11 @@ pub fn propose<'a>(
         |reserved: &&Reservation| reserved.guaranteed && !reserved.can_reclaim_now(state, now_us);
     for reservation in reserved.iter().filter(is_exclusive) {
         for rank in &reservation.ranks {
-            context.reserved.insert(&rank.node, reservation.run);
+            context
+                .reserved
+                .entry(&rank.node)
+                .or_default()
+                .push((reservation.run, rank));
         }
     }
     let waiting = (blocked, nominated);
@@ -79,6 +81,11 @@ fn run_round<'a>(
     plan: &mut Plan,
 ) -> bool {
     let before = plan.preemptions.len();
+    let mut usage = PlannedUsage::new(state, pool);
+    for run in nominated.keys().filter_map(|id| state.runs().get(id)) {
+        usage.count_preemptor(run);
+    }
+
     // Round-robin over the queues, so that a tenant with many identical runs reclaims its quota in one plan.
     let mut queues: VecDeque<_> = blocked
         .iter()
@@ -97,7 +104,9 @@ fn run_round<'a>(
         let Some(run) = queue.next().and_then(|id| state.runs().get(&id)) else {
             continue;
         };
-        if pipeline_limit::remaining(state, pool, &run.spec) == Some(0) {
+        if pipeline_limit::remaining(state, pool, &run.spec) == Some(0)
+            || usage.exceeded_limit(run, plan).is_some()
+        {
             queues.push_back(queue);
             continue;
         }
@@ -124,6 +133,7 @@ fn run_round<'a>(
             continue;
         };
         queues.push_back(queue);
+        usage.count_preemptor(run);
         context.freed = freed;
         context.nodes_taken.extend(nodes);
         context.stopped.extend(&victims);

@@ -46,6 +46,8 @@ pub enum VictimRule {
     Own { priority: i32, level: Option<u32> },
     /// Any of the tenant's runs, for as long as the tenant uses more than its quota.
     Reclaim { borrowed_milli: u64 },
+    /// Runs without GPUs, which borrow CPUs and memory.
+    HostResources,
     /// Runs that exceed the tenant's fair share. `level`, if set, is a queue tier reached by using GPU time: runs that
     /// have not reached it are exempt, and runs past it may lose all borrowed GPUs.
     FairShare { spare: Surplus, level: Option<u32> },
@@ -61,6 +63,7 @@ impl VictimRule {
             Self::Own { priority, level } if occupant.priority == priority => reaches(level? + 1),
             Self::Own { .. } => None,
             Self::Reclaim { .. } => Some(0),
+            Self::HostResources => (occupant.held_milli == 0).then_some(0),
             Self::FairShare { spare, level } if held <= spare.above_share_milli => {
                 level.map_or(Some(0), reaches)
             }
@@ -73,6 +76,7 @@ impl VictimRule {
     fn max_milli(self, largest_milli: u64) -> u64 {
         match self {
             Self::Own { .. } => u64::MAX,
+            Self::HostResources => 0,
             // Add `largest_milli`, because the last preempted run may hold more GPUs than its tenant still borrows.
             Self::Reclaim { borrowed_milli } => borrowed_milli.saturating_add(largest_milli),
             Self::FairShare { spare, level: None } => spare.above_share_milli.unwrap_or(0),

@@ -13,6 +13,7 @@ use coordinator_core::queues::{LAST_LEVEL, LevelSchedule};
 use coordinator_core::runs::{Run, StopReason};
 use coordinator_core::state::State;
 use platform_spec::{NodeName, PoolName, RankDemand, RunId, TenantName, WHOLE_DEVICE_MILLI};
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
@@ -75,6 +76,7 @@ impl<'a> VictimSearch<'a> {
     pub fn victims(&mut self) -> Option<(Vec<RunId>, BTreeSet<NodeName>)> {
         self.seeks_fair_share = self.is_below_fair_share();
         self.rules = self.rules();
+        self.add_host_borrowers();
         if self.rules.is_empty() {
             return None;
         }
@@ -214,6 +216,28 @@ impl<'a> VictimSearch<'a> {
         rules
     }
 
+    fn add_host_borrowers(&mut self) {
+        let promised = |dimension: QuotaDimension<'_>, name: &TenantName| {
+            self.context.promised.on(dimension, name)
+        };
+        if !self
+            .state
+            .may_reclaim_host_resources(self.run, self.demand, promised)
+        {
+            return;
+        }
+
+        for borrower in self
+            .state
+            .host_borrowers(self.pool)
+            .filter(|other| other.tenant != self.run.tenant)
+        {
+            self.rules
+                .entry(&borrower.tenant)
+                .or_insert(VictimRule::HostResources);
+        }
+    }
+
     fn own_rule(&self, level: Option<u32>) -> Option<VictimRule> {
         let spec = &self.run.spec;
         let own = self
@@ -284,8 +308,7 @@ impl<'a> VictimSearch<'a> {
         let (mut gone, staying): (Vec<&Run>, Vec<&Run>) = self
             .runs_on(node)
             .partition(|run| self.is_gone(run, chosen));
-        let (view, demand, already) =
-            (self.context.with_nominations(node), self.demand, gone.len());
+        let (view, demand, already) = (self.usable_part(node)?, self.demand, gone.len());
         let mut candidates: Vec<(Victim, &Run)> = Vec::new();
         if !fits_without(&view, demand, &gone) {
             for run in staying {
@@ -323,10 +346,51 @@ impl<'a> VictimSearch<'a> {
         Some((loss, taken.len(), name, Some(taken)))
     }
 
+    /// Returns the node without what other preemptors and reservations take from it.
+    fn usable_part<'n>(&self, node: &'n Node) -> Option<Cow<'n, Node>> {
+        let mut view = self.state.node_as_seen_by_preemptor(
+            self.context.with_nominations(node),
+            self.run,
+            self.order.now_us,
+        )?;
+        let reserved = self
+            .context
+            .reserved_against(self.run, &node.description.name);
+        if reserved.is_empty() {
+            return Some(view);
+        }
+
+        // Borrowers on the rest of a reserved node must still yield to a quota.
+        if !self
+            .state
+            .is_within_quota(self.run, self.demand, |dimension, name| {
+                self.context.promised.on(dimension, name)
+            })
+        {
+            return None;
+        }
+        for (device, grants) in node
+            .description
+            .devices
+            .iter()
+            .zip(&mut view.to_mut().devices)
+        {
+            grants.is_withheld |= reserved
+                .iter()
+                .any(|rank| rank.devices.contains(&device.id));
+        }
+        // If the run fits already, it is the reserved CPUs or memory that kept it off.
+        (!fits_without(&view, self.demand, &[])).then_some(view)
+    }
+
     fn is_open(&self, node: &Node) -> bool {
         node.description.pool == *self.pool
             && node.is_ready()
-            && self.context.is_open_to(self.run, &node.description.name)
+            && !self
+                .state
+                .nodes_vacated_for_others(self.run, self.pool)
+                .contains(&node.description.name)
+            && !self.context.nodes_taken.contains(&node.description.name)
     }
 
     fn runs_on(&self, node: &'a Node) -> impl Iterator<Item = &'a Run> + use<'a> {
@@ -346,6 +410,9 @@ impl<'a> VictimSearch<'a> {
             // A borrowing replica is young, so by lost work alone it would go first.
             tier: if run.spec.precedence().is_some() {
                 u32::MAX
+            } else if run.spec.launch.workspace.is_some() {
+                // Somebody is working in it, and its kernels' memory is not saved.
+                u32::MAX - 1
             } else {
                 of_trial.unwrap_or_else(ordinary)
             },
@@ -502,7 +569,9 @@ impl<'a> VictimSearch<'a> {
                 let gone = self.runs_on(node).filter(|run| self.is_gone(run, victims));
                 let gone: Vec<&Run> = gone.collect();
                 self.is_open(node)
-                    && fits_without(&self.context.with_nominations(node), self.demand, &gone)
+                    && self
+                        .usable_part(node)
+                        .is_some_and(|view| fits_without(&view, self.demand, &gone))
             })
         };
         names.into_iter().filter(fits_rank).collect()

@@ -30,12 +30,17 @@ pub fn likeliest_first<'a>(state: &'a State, run: &'a Run) -> Vec<Candidate<'a>>
     let mut candidates: Vec<_> = suitable_nodes(state, &run.spec)
         .map(|node| Candidate {
             node,
-            is_full: fits_now(node, &demand).is_err(),
+            is_full: state
+                .node_as_seen_by(node, run, state.time_us())
+                .is_none_or(|open| fits_now(&open, &demand).is_err()),
         })
         .collect();
     candidates.sort_by_cached_key(|one| {
         (
             one.is_full,
+            state
+                .node_as_seen_by(one.node, run, state.time_us())
+                .is_none(),
             one.node.data.fetch_cost(&data),
             next_end_us(state, one.node),
         )
@@ -49,7 +54,7 @@ fn next_end_us(state: &State, node: &Node) -> u64 {
         let duration_ms = run
             .predicted_ms
             .into_iter()
-            .chain(run.spec.time_limit_ms)
+            .chain(run.time_limit_ms())
             .min()?;
         Some(
             run.held_since_us()?

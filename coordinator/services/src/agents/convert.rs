@@ -267,6 +267,9 @@ pub fn assignment(state: &State, key: RankKey) -> Option<proto::Assignment> {
                         .and_then(|node| node.provisioned.as_ref()?.leaving.as_deref());
                     leaving.unwrap_or("its node is being drained").to_owned()
                 }
+                (StopReason::Reserved { reservation }, _) => {
+                    format!("its node or GPUs are needed for reservation {reservation}")
+                }
                 (StopReason::Quarantined { why }, _) => {
                     format!("requeued because one of its devices is unhealthy: {why}")
                 }
@@ -308,7 +311,7 @@ pub fn assignment(state: &State, key: RankKey) -> Option<proto::Assignment> {
             source_sha256: spec.source_sha256.clone().unwrap_or_default(),
             requirements_path: spec.requirements_path.clone().unwrap_or_default(),
             image: spec.image.clone().unwrap_or_default(),
-            time_limit_ms: spec.time_limit_ms.unwrap_or(0),
+            time_limit_ms: run.time_limit_ms().unwrap_or(0),
             tags: spec.tags.clone().into_iter().collect(),
             model: spec.model.clone().unwrap_or_default(),
             tenant: run.tenant.to_string(),

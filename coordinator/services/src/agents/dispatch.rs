@@ -56,6 +56,7 @@ impl AffectedRuns {
             match event {
                 Event::RunPlaced { run }
                 | Event::RunStopping { run }
+                | Event::RunUpdated { run }
                 | Event::IdlenessChanged { run } => {
                     self.runs.insert(*run);
                 }

@@ -128,15 +128,19 @@ impl AgentSessions {
     /// Tells a node's agent which ranks it should be running, adding their run tokens.
     pub fn send_desired(&self, node: &NodeName, mut desired: Desired) {
         self.shared.run_tokens.issue(&mut desired);
-        let level = self
-            .inner()
-            .sessions
-            .get(node)
-            .map(|session| session.feature_level);
+        let level = self.feature_level(node);
         if let Some(level) = level.filter(|level| *level < FEATURE_LEVEL) {
             fail_unsupported_workloads(&mut desired, level);
         }
         self.send(node, coordinator_message::Message::Desired(desired));
+    }
+
+    /// Returns the feature level of a node's agent, if it is connected.
+    pub fn feature_level(&self, node: &NodeName) -> Option<u32> {
+        self.inner()
+            .sessions
+            .get(node)
+            .map(|session| session.feature_level)
     }
 
     pub fn data(&self) -> &DataReports {

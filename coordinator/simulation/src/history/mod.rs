@@ -5,13 +5,15 @@
 
 mod calibration;
 mod figures;
+mod orders;
 mod proposal;
 mod replay;
 
 pub use calibration::{Calibration, LeadTimeBucket};
 pub use figures::{Comparison, PeriodStats, TenantComparison, compare};
+pub use orders::{OrderResult, compare_orders};
 pub use proposal::{PoolChange, ProposedChanges, propose};
-pub use replay::{Progress, ReplayResult, replay, replay_while};
+pub use replay::{ASSUMPTIONS, Progress, ReplayResult, replay, replay_while};
 
 use coordinator_core::arrays::Array;
 use coordinator_core::dry_run::PastRun;

@@ -6,7 +6,7 @@ use super::calibration::{Calibration, EstimateSample};
 use coordinator_core::arrays::Array;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::dry_run::{Charge, PastRun};
-use coordinator_core::runs::{EndKind, RunOutcome, RunPhase};
+use coordinator_core::runs::{EndKind, Run, RunOutcome, RunPhase};
 use coordinator_core::state::{Event, State};
 use coordinator_scheduler::DryRun;
 use coordinator_scheduler::forecast::{Durations, estimate};
@@ -22,6 +22,14 @@ const STOP_DELAY_US: u64 = 1_000_000;
 const MAX_OUTBOX_RECORDS: usize = 4_096;
 /// Maximum start estimates per replay. Each costs two simulations, and a few hundred suffice to measure accuracy.
 const MAX_ESTIMATES: usize = 300;
+
+/// What a replay assumes, in the words of its report.
+pub const ASSUMPTIONS: [&str; 4] = [
+    "Today's nodes are ready for the whole period, and no budgets apply.",
+    "Each run takes as long as its last attempt, on any GPU.",
+    "A preempted run starts over, and only runs with --allow-restart are time-sliced.",
+    "In the row with checkpoints, every run resumes where it was stopped, at no cost.",
+];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Progress {
@@ -69,6 +77,7 @@ struct Replay<'a> {
     charges: BTreeMap<TenantName, Charge>,
     submitted: usize,
     estimates: Option<Vec<EstimateSample>>,
+    assumes_checkpoints: bool,
 }
 
 /// Replays a history from `initial_state`. With `calibrate`, also computes and scores start estimates.
@@ -79,6 +88,21 @@ pub fn replay(
     progress: &mut dyn FnMut(Progress),
 ) -> ReplayResult {
     let mut replay = Replay::new(history, initial_state, calibrate);
+    replay.run(&mut |step| {
+        progress(step);
+        true
+    });
+    replay.finish()
+}
+
+/// Like [`replay`], but runs may be time-sliced, and resume where they were stopped.
+pub(super) fn replay_with_checkpoints(
+    history: &History,
+    initial_state: State,
+    progress: &mut dyn FnMut(Progress),
+) -> ReplayResult {
+    let mut replay = Replay::new(history, initial_state, false);
+    replay.assumes_checkpoints = true;
     replay.run(&mut |step| {
         progress(step);
         true
@@ -149,6 +173,7 @@ impl<'a> Replay<'a> {
             charges: BTreeMap::new(),
             submitted: 0,
             estimates: calibrate.then(Vec::new),
+            assumes_checkpoints: false,
         }
     }
 
@@ -334,11 +359,15 @@ impl<'a> Replay<'a> {
                 condition: dependency.condition,
             })
         };
+
+        let mut spec = run.spec.clone();
+        let is_batch = spec.serving.is_none() && spec.launch.workspace.is_none();
+        spec.launch.allow_restart |= self.assumes_checkpoints && is_batch && spec.preemptible;
         WorkloadSpec {
             after: run.spec.after.iter().filter_map(remap).collect(),
             retries: 0,
             tenant: Some(run.tenant.clone()),
-            ..run.spec.clone()
+            ..spec
         }
     }
 
@@ -383,7 +412,14 @@ impl<'a> Replay<'a> {
         let Some(index) = self.indexes.get(&id) else {
             return;
         };
-        let duration_us = duration_us(&self.history.runs[*index], self.history.since_us, attempt);
+        let recorded = &self.history.runs[*index];
+        let duration_us = if self.assumes_checkpoints {
+            let done_us = self.sim.state().runs().get(&id).map_or(0, Run::held_us);
+            duration_us(recorded, self.history.since_us, 1)
+                .map(|total_us| total_us.saturating_sub(done_us))
+        } else {
+            duration_us(recorded, self.history.since_us, attempt)
+        };
         if let Some(duration_us) = duration_us {
             let at_us = self.sim.now_us().saturating_add(duration_us);
             self.due

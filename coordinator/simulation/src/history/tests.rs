@@ -147,6 +147,47 @@ fn starts(replayed: &ReplayResult) -> Vec<Vec<u64>> {
 }
 
 #[test]
+fn least_attained_order_shortens_waits_only_with_checkpoints() {
+    let mut sim = DryRun::new(initial_state(1), SINCE_US);
+    let level = platform_spec::FEATURE_LEVEL;
+    accept(
+        &mut sim,
+        Command::AdoptRules(commands::AdoptRules { level }),
+    );
+    let runs = vec![
+        past_run(1, "nlp", 8, 0, 10_000),
+        past_run(2, "nlp", 8, 1_000, 100),
+    ];
+
+    let results = compare_orders(&history(runs, 20_000), sim.state(), 8_000, &mut |_, _| {})
+        .expect("valid orders");
+
+    let waits: Vec<_> = results
+        .iter()
+        .map(|result| {
+            (
+                result.order,
+                result.assumes_checkpoints,
+                result.total.wait_mean_us / SECOND_US,
+            )
+        })
+        .collect();
+    assert_eq!(
+        waits,
+        [
+            ("fifo", false, 4_500),
+            ("shortest-predicted", false, 4_500),
+            ("least-attained", false, 4_500),
+            ("least-attained", true, 50)
+        ]
+    );
+    assert_eq!(
+        results[3].total.gpu_us, results[0].total.gpu_us,
+        "no work is repeated"
+    );
+}
+
+#[test]
 fn queued_run_starts_when_gpus_are_freed() {
     let history = history(
         vec![

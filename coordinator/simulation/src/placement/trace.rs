@@ -238,6 +238,7 @@ pub fn read_pods(input: impl Read, nodes: &Nodes) -> Result<Pods, TraceError> {
             gpu_memory_reserve_mib: 0,
             gpu_models,
             only_model: None,
+            memory_share: None,
             cpu_milli: row.number(cpu, MAX_CPU_MILLI)?,
             memory_mib: row.number(memory, MAX_MEMORY_MIB)?,
             runtime: RUNTIME,

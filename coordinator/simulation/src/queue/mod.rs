@@ -3,6 +3,7 @@
 //! Runs use whole GPUs on as few nodes as possible, and a preemption has a fixed cost. Like a real coordinator, the
 //! planner learns a run's duration only when the run ends.
 
+mod assumptions;
 mod cluster;
 mod fairness;
 mod outcome;
@@ -12,6 +13,7 @@ mod schedule;
 mod seconds;
 mod trace;
 
+pub use assumptions::assumptions;
 pub use cluster::{Cluster, Mode};
 pub use outcome::{Outcome, PreemptionKind, Segment, SimulatedRun};
 pub use replay::{PoolSettings, Progress, simulate};

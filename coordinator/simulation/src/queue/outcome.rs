@@ -16,6 +16,7 @@ pub struct Segment {
 pub struct SimulatedRun {
     /// Segments in time order. All but the last ended in a preemption.
     pub segments: Vec<Segment>,
+    /// Run time that preemptions added, including work that was repeated.
     pub overhead_us: u64,
 }
 

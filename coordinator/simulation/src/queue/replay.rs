@@ -394,9 +394,8 @@ impl Replay<'_> {
             time_limit_ms: run.time_limit_ms,
             preemptible: self.cluster.allows_preemption,
             pool: Some(pool_name(pool_of(self.cluster, tenant)).map_err(invalid_name)?),
-            // Allow restarts, because the traces assume that every job resumes where it was stopped.
             launch: LaunchOptions {
-                allow_restart: true,
+                allow_restart: run.can_checkpoint,
                 ..LaunchOptions::default()
             },
             ..WorkloadSpec::plain()
@@ -656,7 +655,11 @@ impl Replay<'_> {
         self.end_segment(run, now_us);
         self.sim.end(id, &EndKind::Stopped);
         let job = &self.trace.runs[run];
-        let overhead_us = self.cluster.overhead_us(job.gpus);
+        let overhead_us = if job.can_checkpoint {
+            self.cluster.overhead_us(job.gpus)
+        } else {
+            now_us - self.live[run].start_us
+        };
         self.live[run].remaining_us += overhead_us;
         self.outcome.runs[run].overhead_us += overhead_us;
         self.demand[self.tenants[job.tenant.as_str()]].enqueue(job.gpus);

@@ -26,6 +26,10 @@ pub struct Report {
     pub displaced: u64,
     /// Preemptions that migrated the run to another node.
     pub moved: u64,
+    /// GPU time that preemptions added: the cost of checkpoints, and the repeated work of runs without them.
+    pub lost_gpu_hours: f64,
+    /// GPU time of the attempts that were preempted. Without checkpoints, all of it is lost.
+    pub preempted_gpu_hours: f64,
     pub gpus: u64,
     /// Simulated time from the first submission to the last end.
     pub makespan_s: f64,
@@ -121,6 +125,8 @@ impl Report {
             reclaimed: count(PreemptionKind::Reclaimed),
             displaced: count(PreemptionKind::Displaced),
             moved: count(PreemptionKind::Moved),
+            lost_gpu_hours: gpu_hours(&replayed, |run| run.overhead_us),
+            preempted_gpu_hours: gpu_hours(&replayed, preempted_us),
             gpus,
             makespan_s: rounded(ended_us.saturating_sub(first_us) as f64 / SECOND_US, 3),
             utilisation_of_submit_window: rounded(
@@ -136,6 +142,21 @@ impl Report {
             tenants,
         }
     }
+}
+
+fn gpu_hours(runs: &[(&TraceRun, &SimulatedRun)], time_us: fn(&SimulatedRun) -> u64) -> f64 {
+    let gpu_us: f64 = runs
+        .iter()
+        .map(|(run, replayed)| f64::from(run.gpus) * time_us(replayed) as f64)
+        .sum();
+    rounded(gpu_us / SECOND_US / 3_600.0, 1)
+}
+
+fn preempted_us(run: &SimulatedRun) -> u64 {
+    let preempted = run.segments.iter().rev().skip(1);
+    preempted
+        .map(|segment| segment.end_us - segment.start_us)
+        .sum()
 }
 
 fn submitted_us(run: &TraceRun) -> u64 {

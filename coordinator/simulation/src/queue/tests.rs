@@ -192,6 +192,45 @@ fn owner_reclaims_after_minimum_run_time() {
 }
 
 #[test]
+fn run_without_checkpoints_is_not_time_sliced_and_starts_over_when_reclaimed() {
+    let cluster = cluster(
+        r#"{"mode": "shared", "nodes": [{"id": "a", "gpus": 8}],
+            "tenants": {"x": {"quota": 0}, "y": {"quota": 8}}}"#,
+    );
+    let mut trace = trace(&format!(
+        "{HEADER}1,0,x,8,7200\n2,1000,x,8,10\n3,3600,y,8,10\n"
+    ));
+    trace.disable_checkpoints(1.0);
+
+    insta::assert_snapshot!(schedule(&trace, &cluster), @r"
+    job_id,segment,start,end,nodes
+    1,0,0,3600,a:8
+    1,1,3620,10820,a:8
+    2,0,3610,3620,a:8
+    3,0,3600,3610,a:8
+    ");
+    let report = Report::new(&trace, &cluster, &replay(&trace, &cluster));
+    assert_eq!(report.lost_gpu_hours.to_string(), "8");
+}
+
+#[test]
+fn assumptions_state_order_and_runs_without_checkpoints() {
+    let mut trace = trace(JOBS);
+    for (share, expected) in [
+        (0.0, "Every run can"),
+        (0.5, "264 of 527"),
+        (1.0, "527 of 527"),
+    ] {
+        trace.disable_checkpoints(share);
+        let text = assumptions(&trace, &cluster(CLUSTER), TIME_SHARED).join(" ");
+        assert!(
+            text.contains(expected) && text.contains("least-attained"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn preemption_adds_exact_overhead() {
     let cluster = cluster(
         r#"{"mode": "shared", "nodes": [{"id": "a", "gpus": 8}],

@@ -28,6 +28,8 @@ pub struct TraceRun {
     pub kind: Option<String>,
     /// Predicted duration from the `pred` column. Overrides the platform's own prediction.
     pub predicted_us: Option<u64>,
+    /// Whether the run resumes after a preemption. Otherwise it starts over, and is neither time-sliced nor moved.
+    pub can_checkpoint: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,6 +38,15 @@ pub struct Trace {
 }
 
 impl Trace {
+    /// Marks a share of the runs, from 0 to 1, as unable to checkpoint. The choice depends only on the row number.
+    pub fn disable_checkpoints(&mut self, share: f64) {
+        // Multiples of the golden ratio spread evenly, and follow no period that the trace might have.
+        let step = (5_f64.sqrt() - 1.0) / 2.0;
+        for (row, run) in self.runs.iter_mut().enumerate() {
+            run.can_checkpoint = (row as f64 * step).fract() >= share;
+        }
+    }
+
     /// Parses and validates a plain or gzipped CSV trace. `name` is used in error messages.
     pub fn read(reader: impl BufRead, name: &str) -> Result<Self, Rejection> {
         let trace = read(reader, name, 0)?;
@@ -146,6 +157,7 @@ fn read_run<'a>(
             .ok_or((column, "seconds, more than 0"))
     };
     Ok(TraceRun {
+        can_checkpoint: true,
         name: text("job_id")?.to_owned(),
         submitted_us,
         tenant: text("tenant")?.to_owned(),

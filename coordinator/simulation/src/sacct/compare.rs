@@ -56,6 +56,8 @@ pub struct Comparison {
     pub accounts: BTreeMap<String, AccountComparison>,
     /// The number of rows left out, by cause.
     pub left_out: BTreeMap<&'static str, usize>,
+    /// The queue order of the replay.
+    pub order: &'static str,
     pub assumptions: Vec<String>,
 }
 
@@ -156,8 +158,17 @@ pub fn compare(
             .map(|(name, rows)| (name.to_owned(), summarize(&rows)))
             .collect(),
         left_out: export.left_out.clone(),
+        order: order(options.time_sharing).as_str(),
         assumptions: assumptions(export, options, &pools, enlarged),
     })
+}
+
+fn order(time_sharing: bool) -> PoolOrder {
+    if time_sharing {
+        PoolOrder::LeastAttained
+    } else {
+        PoolOrder::Fifo
+    }
 }
 
 impl Job {
@@ -287,6 +298,7 @@ impl<'a> Pool<'a> {
             _ => self.offset_us(job.eligible_s),
         };
         Ok(TraceRun {
+            can_checkpoint: true,
             name: job.id.clone(),
             submitted_us,
             tenant: job.account.clone(),
@@ -323,11 +335,7 @@ impl<'a> Pool<'a> {
             .collect();
         let cluster = Cluster::uniform(gpus, self.node_gpus, quotas, time_sharing);
         let settings = PoolSettings {
-            order: if time_sharing {
-                PoolOrder::LeastAttained
-            } else {
-                PoolOrder::Fifo
-            },
+            order: order(time_sharing),
             age_bound_ms: None,
             shares_time_across_tenants: true,
         };
@@ -438,10 +446,10 @@ fn assumptions(
 });
     let policy = match options.time_sharing {
         true => {
-            "Accounts have equal quotas and borrow idle GPUs. Every job can resume from a checkpoint. A preemption costs 7 to 60 s, which counts as waiting."
+            "The order is least-attained. Accounts have equal quotas and borrow idle GPUs. Every job can resume from a checkpoint. A preemption costs 7 to 60 s, which counts as waiting."
         }
         false => {
-            "Accounts have equal fair shares, and no job is preempted. If jobs save checkpoints, try --time-sharing."
+            "The order is fifo. Accounts have equal fair shares, and no job is preempted. If jobs save checkpoints, try --time-sharing."
         }
     };
     let arrival = match export.has_eligible_times {

@@ -31,6 +31,13 @@ pub fn rows() -> Vec<AccessRow> {
             none(),
             Anyone(PlatformAdmin),
         ),
+        (
+            "PUT",
+            "/v1/people/{user}/tenants/{tenant}",
+            "",
+            json!({"role": "viewer", "home": "vision", "dry_run": true}),
+            Anyone(PlatformAdmin),
+        ),
         ("GET", "/v1/whoami/record", "", none(), Anyone(Viewer)),
         ("GET", "/v1/audit", "", none(), Anyone(Viewer)),
         ("POST", "/v1/login", "", none(), Anyone(Viewer)),

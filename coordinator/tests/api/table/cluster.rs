@@ -85,6 +85,28 @@ pub fn rows(policy: &Value) -> Vec<AccessRow> {
             json!({"paths": {"default": "/mnt/lake"}, "readers": ["nlp"]}),
             Anyone(PlatformAdmin),
         ),
+        (
+            "POST",
+            "/v1/reservations",
+            "",
+            json!({"name": "bios", "nodes": ["node-1"], "evict": true, "from_us": 1_u64 << 53, "until_us": 1_u64 << 54}),
+            Anyone(PlatformAdmin),
+        ),
+        ("GET", "/v1/reservations", "", none(), Anyone(Viewer)),
+        (
+            "GET",
+            "/v1/reservations/{reservation}",
+            "",
+            none(),
+            Anyone(Viewer),
+        ),
+        (
+            "DELETE",
+            "/v1/reservations/{reservation}",
+            "",
+            none(),
+            Anyone(PlatformAdmin),
+        ),
         ("GET", "/v1/volumes", "", none(), Anyone(Viewer)),
         ("GET", "/v1/volumes/{volume}", "", none(), Tenant(Viewer)),
         (

@@ -2,7 +2,7 @@
 
 use super::row::{AccessRow, change, none};
 use coordinator_api::server::operations::Access::{Anyone, Tenant};
-use platform_spec::Role::{Member, PlatformAdmin, Viewer};
+use platform_spec::Role::{Member, PlatformAdmin, TenantAdmin, Viewer};
 use serde_json::json;
 
 pub fn rows() -> Vec<AccessRow> {
@@ -49,6 +49,28 @@ pub fn rows() -> Vec<AccessRow> {
         ("GET", "/v1/quotas", "", none(), Anyone(Viewer)),
         (
             "PUT",
+            "/v1/quotas/limits",
+            "",
+            json!({"tenant": "nlp", "pool": "default", "per_user_gpu_milli": 0, "dry_run": true}),
+            Tenant(TenantAdmin),
+        ),
+        // The role is checked before the tenant. The rows for nlp, which has no parent, follow.
+        (
+            "PUT",
+            "/v1/quotas",
+            "",
+            json!({"tenant": "", "pool": "default"}),
+            Anyone(TenantAdmin),
+        ),
+        (
+            "POST",
+            "/v1/quotas/preview",
+            "",
+            json!({"tenant": "", "pool": "default"}),
+            Anyone(TenantAdmin),
+        ),
+        (
+            "PUT",
             "/v1/quotas",
             "",
             json!({"tenant": "nlp", "pool": "default", "gpu_milli": 0, "dry_run": true}),
@@ -66,6 +88,14 @@ pub fn rows() -> Vec<AccessRow> {
             "/v1/budgets/{budget}/preview",
             "",
             json!({}),
+            Anyone(PlatformAdmin),
+        ),
+        ("GET", "/v1/settings", "", none(), Anyone(PlatformAdmin)),
+        (
+            "PUT",
+            "/v1/settings",
+            "",
+            json!({"toml": "policy.default_price = 7", "dry_run": true, "simulate": true}),
             Anyone(PlatformAdmin),
         ),
         ("GET", "/v1/budgets", "", none(), Anyone(Viewer)),

@@ -88,7 +88,7 @@ impl Group {
         // A u128 is large enough for the lifetime usage of 10^15 devices.
         self.gpu_milli_us =
             self.gpu_milli_us
-                .saturating_add(gpu_milli_us(row.share_milli, since_us, until_us));
+                .saturating_add(gpu_milli_us(row.gpu_milli(), since_us, until_us));
         self.cost_micro = self
             .cost_micro
             .saturating_add(u128::from(row.cost_within_micro(since_us, until_us)));

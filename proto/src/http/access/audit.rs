@@ -11,6 +11,9 @@ pub struct AuditPage {
     pub entries: Vec<AuditEntry>,
     /// Number of matching entries that are not written to the database yet.
     pub waiting: u64,
+    /// Numbers of the entries whose `detail` is withheld from an auditor, and whose hash the server has verified.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub redacted: Vec<u64>,
     /// Newest entry that the database must hold. Absent if the caller may not read all entries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub head: Option<AuditHead>,

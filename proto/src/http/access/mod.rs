@@ -1,6 +1,7 @@
 //! Tenants, credentials and the audit log.
 
 mod audit;
+mod memberships;
 mod previews;
 mod secrets;
 mod sessions;
@@ -9,6 +10,7 @@ mod tenants;
 mod tokens;
 
 pub use audit::*;
+pub use memberships::*;
 pub use previews::*;
 pub use secrets::*;
 pub use sessions::*;

@@ -19,6 +19,9 @@ pub struct SessionRequest {
     /// One-time code from a link printed by `platform open`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
+    /// Tenant to act in, for a person who has several. Without `token` and `code`, the current session switches to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
 }
 
 /// A one-time code that starts a browser session without entering a token.

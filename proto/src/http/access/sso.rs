@@ -1,6 +1,6 @@
 //! Single sign-on (SSO) with OpenID Connect: settings, logins and accounts.
 
-use crate::http::TokenCreated;
+use crate::http::{TenantRole, TokenCreated};
 use platform_spec::{SignOnPolicy, SsoOptions};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -65,6 +65,9 @@ pub struct AccountView {
     pub tenant: String,
     /// The user's role, or their last role if they have lost access.
     pub role: String,
+    /// The user's further tenants.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub further_tenants: Vec<TenantRole>,
     /// Whether the user has access.
     pub active: bool,
     /// Whether the platform has a refresh token to revalidate the user with the provider.

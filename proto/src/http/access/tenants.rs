@@ -27,6 +27,12 @@ pub struct TenantChange {
     /// Make this a top-level tenant. Mutually exclusive with `parent`.
     #[serde(default)]
     pub top: bool,
+    /// Cost tags to reserve for the tenant and its descendants, as `KEY=VALUE`, in addition to those that it owns.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub add_owned_tags: Vec<String>,
+    /// Owned cost tags to release, as `KEY=VALUE`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remove_owned_tags: Vec<String>,
     /// Fair-share weight for idle GPUs, relative to sibling tenants, from 1 to 1000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub weight: Option<u32>,
@@ -55,6 +61,13 @@ pub struct TenantView {
     /// Container restrictions from which the tenant is exempt.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub exceptions: Vec<ExceptionView>,
+    /// Cost tags that only the tenant and its descendants may use, as `KEY=VALUE`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub owns: Vec<String>,
+    /// Deployments, schedules and live runs of other tenants that still have one of these tags, up to 100. Only for
+    /// platform administrators.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub foreign_tag_uses: Vec<String>,
 }
 
 fn default_weight() -> u32 {
@@ -115,7 +128,7 @@ pub struct QuotaRequest {
 }
 
 /// A tenant's quota in a pool, and its current use.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct QuotaView {
     /// Name of the tenant.
     pub tenant: String,
@@ -147,6 +160,84 @@ pub struct QuotaView {
     /// With `dry_run`: runs that would be preempted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub preempts: Vec<PreemptedView>,
+    /// Maximum GPUs of one person in the tenant and its descendants, in thousandths.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub per_user_gpu_milli: Option<u64>,
+    /// Maximum CPUs that the runs of the tenant and its descendants reserve, in thousandths.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_limit_milli: Option<u64>,
+    /// Maximum memory that the runs of the tenant and its descendants reserve, in MiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_limit_mib: Option<u64>,
+    /// Whether the person with the fewest GPUs goes first within a priority, also in descendant tenants.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub user_fair_share: bool,
+    /// Reserved CPUs, in thousandths. Present if they are limited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used_cpu_milli: Option<u64>,
+    /// Reserved memory, in MiB. Present if it is limited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used_memory_mib: Option<u64>,
+    /// People who use or wait for GPUs, largest use first. Only in `GET /v1/quotas`, for tenants that the caller may see.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub users: Vec<UserUseView>,
+    /// After a change of usage limits: up to 20 live runs that are too large to start or restart under them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub oversized_runs: Vec<String>,
+}
+
+/// One person's GPUs in a tenant and its descendants, including those of their tokens and excluding deployments.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct UserUseView {
+    /// Name of the person.
+    pub user: String,
+    /// GPUs in use, in thousandths.
+    pub used_milli: u64,
+    /// GPUs requested by queued runs, in thousandths.
+    pub waiting_milli: u64,
+    /// Lowest per-user limit of the tenant and its ancestors, in thousandths of a GPU.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit_milli: Option<u64>,
+}
+
+/// Changes to a tenant's usage limits in a pool. Omitted fields and the GPU quota are unchanged.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UsageLimitsChange {
+    /// Name of the tenant.
+    pub tenant: String,
+    /// Name of the pool.
+    pub pool: String,
+    /// Maximum GPUs of one person in the tenant and its descendants, in thousandths.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub per_user_gpu_milli: Option<u64>,
+    /// Maximum CPUs that the runs of the tenant and its descendants reserve, in thousandths.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_limit_milli: Option<u64>,
+    /// Maximum memory that the runs of the tenant and its descendants reserve, in MiB.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_limit_mib: Option<u64>,
+    /// Whether the person with the fewest GPUs goes first within a priority, also in descendant tenants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_fair_share: Option<bool>,
+    /// Limits to remove: `per_user`, `cpus` or `memory`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remove: Vec<UsageLimitName>,
+    /// Return what would happen, without changing anything.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// A usage limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum UsageLimitName {
+    /// GPUs of one person.
+    PerUser,
+    /// CPUs of the tenant.
+    Cpus,
+    /// Memory of the tenant.
+    Memory,
 }
 
 /// A preempted run.
@@ -155,7 +246,7 @@ pub struct QuotaView {
 pub struct PreemptedView {
     /// Id of the run.
     pub run: String,
-    /// Name of the run.
+    /// Name of the run. Empty if the caller may not see its tenant.
     pub name: String,
     /// Tenant of the run.
     pub tenant: String,

@@ -1,5 +1,6 @@
 //! Access tokens and invitations.
 
+use super::memberships::TenantRole;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +11,7 @@ pub struct Whoami {
     pub user: String,
     /// Tenant of the user. Runs use its quota.
     pub tenant: String,
-    /// `viewer`, `member`, `tenant-admin` or `platform-admin`.
+    /// `viewer`, `member`, `tenant-admin`, `platform-admin` or `auditor`.
     pub role: String,
     /// Id of the token, as in `platform tokens list`.
     pub token: String,
@@ -24,6 +25,10 @@ pub struct Whoami {
     /// whose role applies in all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenants: Option<Vec<String>>,
+    /// Tenants in which this token can act, home tenant first, if there are several. Choose one by sending
+    /// `TOKEN@TENANT` as the bearer token.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub memberships: Vec<TenantRole>,
     /// Whether `platform demo` has filled the platform with sample data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sample_data: bool,
@@ -37,11 +42,17 @@ pub struct TokenRequest {
     pub user: String,
     /// Tenant of the user. Runs use its quota.
     pub tenant: String,
-    /// `viewer`, `member`, `tenant-admin`, `platform-admin`, `agent` or `gateway`.
+    /// `viewer`, `member`, `tenant-admin`, `platform-admin`, `auditor`, `agent` or `gateway`.
     pub role: String,
     /// Token lifetime. Defaults to 90 days.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
+    /// Most that the token's runs may cost in total, in millionths of the currency. Limits require the role `member`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub budget_micro: Option<u64>,
+    /// Most GPUs that the token's runs may hold at once, in thousandths.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_gpu_milli: Option<u64>,
 }
 
 /// A new access token with its secret.
@@ -111,6 +122,23 @@ pub struct TokenView {
     /// What the caller can do with the token: `renew`, `revoke`. Only in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub actions: Vec<String>,
+    /// The token's budget, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub budget: Option<TokenBudget>,
+    /// Most GPUs that the token's runs may hold at once, in thousandths.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_gpu_milli: Option<u64>,
+}
+
+/// The budget of an access token. Its name is the id of the token.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct TokenBudget {
+    /// Total amount, in millionths of the currency.
+    pub amount_micro: u64,
+    /// Amount spent, including the accrued cost of live runs.
+    pub spent_micro: u64,
+    /// Currency, as an ISO 4217 code.
+    pub currency: String,
 }
 
 /// A new lifetime for an access token.
@@ -129,6 +157,9 @@ pub struct AccessRevoked {
     pub user: String,
     /// Tenant of the user.
     pub tenant: String,
+    /// The person's home tenant, if they only left a further tenant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remains_in: Option<String>,
     /// Revoked tokens, sessions and invitations.
     pub tokens: Vec<TokenView>,
     /// Schedules that the revocation paused, as `TENANT/NAME`.

@@ -8,6 +8,8 @@ mod notifications;
 mod policy;
 mod provisioning;
 mod recovery;
+mod reservations;
+mod settings_file;
 mod storage_space;
 mod volumes;
 
@@ -19,5 +21,7 @@ pub use notifications::*;
 pub use policy::*;
 pub use provisioning::*;
 pub use recovery::*;
+pub use reservations::*;
+pub use settings_file::*;
 pub use storage_space::*;
 pub use volumes::*;

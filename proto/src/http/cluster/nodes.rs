@@ -1,6 +1,7 @@
 //! Nodes, their devices, and the pools they serve.
 
 use super::provisioning::{ProvisionedPoolView, ProvisioningRequest};
+use super::reservations::NodeReservationView;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -34,6 +35,9 @@ pub struct NodeView {
     /// Time at which a draining node stops its remaining runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_deadline_us: Option<u64>,
+    /// Current and future reservations of the node or of its GPUs, sorted by start.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reservations: Vec<NodeReservationView>,
     /// The node's GPUs and their usage.
     pub devices: Vec<DeviceView>,
     /// CPU of the node, in thousandths of a core.
@@ -173,6 +177,9 @@ pub struct PoolRequest {
     /// Waiting time after which a run overtakes others of the same tenant and priority, regardless of `order`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_bound_ms: Option<u64>,
+    /// Longest time limit of a run, and the limit of runs that request none. 0 removes the maximum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_time_limit_ms: Option<u64>,
     /// If `true`, the pool must exist. If `false`, it must not. Omit to create or update it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub must_exist: Option<bool>,
@@ -206,6 +213,9 @@ pub struct PoolView {
     pub waiting: u64,
     /// Whether the pool has simulated devices.
     pub simulated: bool,
+    /// Longest time limit of a run, and the limit of runs that request none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_time_limit_ms: Option<u64>,
     /// Present if the pool's nodes are jobs on a host cluster. `devices` and `gpu_milli` are then the pool's maximum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provisioning: Option<ProvisionedPoolView>,

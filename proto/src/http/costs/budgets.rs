@@ -3,13 +3,17 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A budget. The request replaces all settings of the budget, except an omitted `stop_production`.
+/// A budget. The request replaces all settings of the budget, except an omitted `stop_production`. The budget of a
+/// user or token also keeps its scope if the request names none.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct BudgetRequest {
     /// Tenant that the budget covers, including its descendants. Specify either `tenant` or `tag`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
+    /// Limits the budget to this person's runs in `tenant`, which may be omitted if only one tenant has such a user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
     /// Cost tag whose runs the budget covers. Specify either `tenant` or `tag`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tag: Option<BudgetTag>,
@@ -49,6 +53,15 @@ pub struct BudgetView {
     /// Tenant that the budget covers, including its descendants.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tenant: Option<String>,
+    /// Person whose runs in `user_tenant` the budget covers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// Tenant of `user`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_tenant: Option<String>,
+    /// Id of the token whose runs the budget covers. With `stop`, its active runs are cancelled once it is spent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
     /// Cost tag whose runs the budget covers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tag: Option<BudgetTag>,

@@ -76,7 +76,7 @@ pub struct CostRow {
 /// Costs at one price of one GPU model.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct CostRate {
-    /// GPU model.
+    /// GPU model, or `CPU-core` or `memory-GiB`, which have no GPU time.
     pub gpu_model: String,
     /// Price of a GPU-hour, in millionths of the currency.
     pub price_micro: u64,

@@ -1,7 +1,7 @@
 //! Runs: submit, list, watch and explain.
 
 use crate::http::{
-    ArrayView, BudgetView, ElementCount, ElementView, MetricLatest, Progress, RunSpec,
+    ArrayView, BudgetView, ElementCount, ElementView, MetricLatest, Progress, RunHoldView, RunSpec,
     StartEstimate, SweepRequest,
 };
 use platform_spec::Justification;
@@ -133,12 +133,21 @@ pub struct RunView {
     /// Latest exemption that allows the run's GPUs to be idle, with the reason given for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub justification: Option<Justification>,
+    /// Hold from `platform runs hold`. An active run continues, and is held if it is requeued.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<RunHoldView>,
     /// Nodes that still have to send files, metrics, models or logs of the ended run. Always empty in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unsent: Vec<UnsentView>,
     /// Tags that were added with `platform runs tag`. Unlike the cost tags in `spec`, they are not on bills.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub added_tags: BTreeMap<String, String>,
+    /// Thousandths of a GPU that the run counts as, if its GPU memory makes that more than the requested fraction.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub counted_gpu_milli: Option<u64>,
+    /// Policy violations that were found after submission, such as a model registered above its GPU memory cap.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Note that was written with `platform runs note`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,

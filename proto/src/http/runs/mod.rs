@@ -1,6 +1,7 @@
 //! Runs, and the arrays, pipelines and schedules that start them.
 
 mod arrays;
+mod changes;
 mod decisions;
 mod history;
 mod lifecycle;
@@ -11,6 +12,7 @@ mod search;
 mod workspaces;
 
 pub use arrays::*;
+pub use changes::*;
 pub use decisions::*;
 pub use history::*;
 pub use lifecycle::*;

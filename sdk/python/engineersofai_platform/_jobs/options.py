@@ -39,6 +39,7 @@ class SweepRunOptions(TypedDict, total=False):
     env: Optional[Mapping[str, object]]
     secrets: Union[str, Sequence[str], None]
     time_limit: Optional[Duration]
+    total_time_limit: Optional[Duration]
     warn_before: Optional[Duration]
     retries: Optional[int]
     image: Optional[str]

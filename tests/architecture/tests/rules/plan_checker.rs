@@ -14,14 +14,16 @@ const PLANNER: &[&str] = &[
 
 /// The only product items that the checker may import: data types, the plan, and the plan's size limits.
 const ALLOWED_IMPORTS: &str = "\
-    Attempt DeviceDescription DeviceId MAX_BLOCKED_QUEUES MAX_PLACEMENTS Node NodeName Placement Plan Policy \
-    PoolName PoolOrder Preemption Quota RankPhase RankPlacement Reservation Run RunId RunPhase State Tenant \
+    AdvanceReservation Attempt DeviceDescription DeviceId MAX_BLOCKED_QUEUES MAX_PLACEMENTS Node NodeName Placement Plan Policy \
+    PoolName PoolOrder Preemption QUOTAS_LEVEL Quota RankPhase RankPlacement Reservation Run RunId RunPhase State Tenant \
     TenantName WorkloadSpec";
 
 /// Methods and fields that hold planner or admission logic, which the checker must not use. An entry is written as
 /// `receiver.name` if the checker has its own function of the same name.
 const FORBIDDEN_NAMES: &str = "\
-    allows_backfill can_reclaim_now can_reclaim_with demand_in fits_empty fits_now fits_without gpu_memory_cap_mib \
+    is_protected_by_reservation is_reserved_for node_as_seen_by reservation_against reservations_closed_to \
+    allows_backfill can_reclaim_now can_reclaim_with demand_in exceeded_token_limit exceeded_usage_limit limited_use \
+    fits_empty fits_now fits_without gpu_memory_cap_mib \
     held_milli held_since_us level_of matches_gpu_model max_backfill_ms may_move_for memory_on models_with_quotas \
     preemption_reason preemption_reason_with queues shares_time spare_for state.exempt_until_us state.idle_milli \
     state.idle_on state.used_milli state.used_on tenant_and_ancestors time_sharing_bound";

@@ -3,9 +3,12 @@
 //! To explore other cases, set `PROPTEST_RNG_SEED=7 PROPTEST_CASES=2000`.
 
 use coordinator_admission::NodeDescription;
+use coordinator_admission::quotas::UsageLimits;
 use coordinator_core::commands::{self, Command, Entry, ParentChange, QuotaChange, RankReport};
 use coordinator_core::runs::{EndKind, RankEnd};
 use coordinator_core::state::{Event, State};
+use coordinator_fixtures::run_changes::random_change;
+use coordinator_fixtures::usage_limits::{create_limited_token, set_limits, spent_by};
 use coordinator_fixtures::{describe, end, gpus, node_name, pool_name, share, submit, tenant_name};
 use coordinator_scheduler::{Planner, plan};
 use platform_checker::check_plan;
@@ -60,6 +63,8 @@ enum Step {
     /// Ends every rank that is stopping.
     StopAll,
     Cancel(u8),
+    /// Holds, releases or updates a run or an array.
+    ChangeRun([u8; 3]),
     Cordon(u8),
     Uncordon(u8),
     Drain(u8),
@@ -70,6 +75,7 @@ enum Step {
     SetQuota(u8, bool, Option<QuotaEntry>),
     /// Sets a quota for one GPU model of the default pool.
     SetModelQuota(u8, u8, Option<QuotaEntry>),
+    SetUsageLimits(u8, &'static str, UsageLimits),
     Parent(u8, Option<u8>),
     Cap(Option<u16>),
     /// Sets the driver's memory reserve on shared devices, in MiB.
@@ -185,12 +191,42 @@ fn specs() -> impl Strategy<Value = WorkloadSpec> {
         )
 }
 
+fn specs_of_people() -> impl Strategy<Value = WorkloadSpec> {
+    let people = prop_oneof![Just("ana"), Just("ben"), Just("eve")];
+    (
+        people,
+        proptest::option::weighted(0.15, Just("ci")),
+        specs(),
+    )
+        .prop_map(|(person, token, spec)| spent_by(person, token, spec))
+}
+
+fn usage_limits() -> impl Strategy<Value = UsageLimits> {
+    let host = || proptest::option::weighted(0.25, 0_u64..200_000);
+    (
+        proptest::option::of(0_u64..24),
+        host(),
+        host(),
+        any::<bool>(),
+    )
+        .prop_map(
+            |(halves, cpu_milli, memory_mib, user_fair_share)| UsageLimits {
+                per_user_gpu_milli: halves.map(|halves| halves * 500),
+                cpu_milli,
+                memory_mib,
+                user_fair_share,
+            },
+        )
+}
+
 fn steps() -> impl Strategy<Value = Step> {
     let some = any::<u8>;
     prop_oneof![
-        16 => (specs(), some(), 1_u8..7)
+        16 => (specs_of_people(), some(), 1_u8..7)
             .prop_map(|(spec, tenant, times)| Step::Submit(Box::new(spec), tenant, times)),
         12 => Just(Step::Plan),
+        3 => (some(), prop_oneof![3 => Just("default"), 1 => Just("gold")], usage_limits())
+            .prop_map(|(tenant, pool, limits)| Step::SetUsageLimits(tenant, pool, limits)),
         4 => some().prop_map(Step::StartRank),
         1 => (0_u16..100).prop_map(Step::AdvanceClock),
         // Long enough for runs to reach later time-sharing levels.
@@ -198,6 +234,7 @@ fn steps() -> impl Strategy<Value = Step> {
         6 => (some(), any::<bool>()).prop_map(|(which, succeeds)| Step::EndRank(which, succeeds)),
         6 => Just(Step::StopAll),
         2 => some().prop_map(Step::Cancel),
+        5 => any::<[u8; 3]>().prop_map(Step::ChangeRun),
         1 => some().prop_map(Step::Cordon),
         2 => some().prop_map(Step::Uncordon),
         1 => some().prop_map(Step::Drain),
@@ -252,6 +289,7 @@ impl History {
         };
         let level = FEATURE_LEVEL;
         history.apply(Command::AdoptRules(commands::AdoptRules { level }));
+        history.apply(create_limited_token("ci", 8));
         for pool in ["default", "gold"] {
             history.apply(Command::SetPool(commands::SetPool {
                 pool: pool_name(pool),
@@ -359,8 +397,8 @@ impl History {
         for (name, tenant) in self.state.tenants() {
             let above = tenant.parent.as_ref().map(TenantName::as_str);
             lines.push(format!(
-                "{name} under {above:?}: {:?} {:?}",
-                tenant.quotas, tenant.model_quotas
+                "{name} under {above:?}: {:?} {:?} {:?}",
+                tenant.quotas, tenant.model_quotas, tenant.usage_limits
             ));
         }
         for (name, node) in self.state.nodes() {
@@ -388,9 +426,10 @@ impl History {
                 (attempt.placed_us, &attempt.stopping, nodes)
             });
             lines.push(format!(
-                "{} {} {:?} {:?} x {} {:?} {:?} MiB {:?} {:?}/{:?} priority {} never_preempts {} preemptible {} preemptor {}: {held:?}",
+                "{} {} {:?} {:?} {:?} x {} {:?} {:?} MiB {:?} {:?}/{:?} priority {} never_preempts {} preemptible {} preemptor {}: {held:?}",
                 run.id,
                 run.tenant,
+                spec.spender,
                 run.phase,
                 (spec.gpus, spec.gpu_share_milli),
                 spec.nodes,
@@ -508,6 +547,7 @@ impl History {
                 }
                 return;
             }
+            Step::ChangeRun(bytes) => random_change(&self.state, bytes),
             Step::Cancel(which) => {
                 let live = self.state.live();
                 let position = usize::from(which).checked_rem(live.len());
@@ -565,6 +605,9 @@ impl History {
             Step::SetModelQuota(which, model, entry) => {
                 let model = QUOTA_MODELS[usize::from(model) % QUOTA_MODELS.len()];
                 return self.set_quota(tenant(which), "default", Some(model), entry);
+            }
+            Step::SetUsageLimits(which, pool, limits) => {
+                set_limits(self.tenants[tenant(which)].as_str(), pool, limits)
             }
             Step::Parent(which, parent) => Command::SetTenant(commands::SetTenant {
                 tenant: self.tenants[tenant(which)].clone(),

@@ -507,6 +507,7 @@ impl World {
             Action::Warn { .. }
             | Action::Ended(_)
             | Action::WriteNotice(_)
+            | Action::RecordTimeLimit { .. }
             | Action::CheckHung(_) => {}
             Action::Retire(key) => {
                 let machine = &mut self.machines[a];

@@ -8,10 +8,11 @@ use crate::world::{SimEvent, World};
 use coordinator_admission::releases::{DeployRequest, Goal, Score, ServiceSpec, ServingOverrides};
 use coordinator_core::commands::{self, Command};
 use coordinator_core::notifications::{ChannelKey, ChannelOwner, ChannelTarget, Topic};
-use coordinator_fixtures::{gpus, quota, spec, tenant_name};
+use coordinator_fixtures::{gpus, quota, share, spec, tenant_name};
 use platform_spec::services::{HttpServer, ServiceRouting, WorkspaceOptions};
 use platform_spec::{
-    FEATURE_LEVEL, ModelName, PRODUCTION_LEVEL, Role, TenantName, UserName, WorkloadSpec,
+    FEATURE_LEVEL, ModelName, PRODUCTION_LEVEL, QUOTAS_LEVEL, Role, TenantName, UserName,
+    WorkloadSpec,
 };
 
 const SETUP_POLL_US: u64 = 20_000;
@@ -25,10 +26,10 @@ const REASON: &str = "the simulated customers need it";
 impl World {
     /// Chooses this seed's deployments, and queues the commands that set the cluster up.
     pub fn plan_setup(&mut self) {
-        let level = if self.planted == Some(Defect::ReplicasAsBatchRuns) {
-            PRODUCTION_LEVEL - 1
-        } else {
-            FEATURE_LEVEL
+        let level = match self.planted {
+            Some(Defect::ReplicasAsBatchRuns) => PRODUCTION_LEVEL - 1,
+            Some(Defect::QuotaOfComputeOnly) => QUOTAS_LEVEL - 1,
+            _ => FEATURE_LEVEL,
         };
         let mut setup = vec![
             Command::AdoptRules(commands::AdoptRules { level }),
@@ -221,6 +222,7 @@ impl World {
             cors_origins: Vec::new(),
             unhealthy_timeout_ms: Some(UNHEALTHY_TIMEOUT_MS),
             max_body_bytes: None,
+            spender: None,
             access: None,
         };
         Command::Deploy(commands::Deploy {
@@ -248,11 +250,26 @@ impl World {
         }
         self.serving.sweeps += 1;
 
+        let resources = match self.random.u8(..8) {
+            0 => WorkloadSpec {
+                cpu_milli: Some(32_000),
+                ..gpus(0)
+            },
+            1 => WorkloadSpec {
+                memory_mib: Some(256 * 1024),
+                ..gpus(0)
+            },
+            2 => WorkloadSpec {
+                gpu_memory_mib: Some(70 * 1024),
+                ..share(50)
+            },
+            _ => gpus(self.random.u32(1..=2)),
+        };
         let trial = WorkloadSpec {
             name: SWEEP_NAME.to_owned(),
             priority: self.random.i32(0..2),
             preemptible: self.random.u8(..8) > 0,
-            ..with_all_tags(gpus(self.random.u32(1..=2)))
+            ..with_all_tags(resources)
         };
         let indexes = format!("1-{}", self.random.u8(4..=12));
         Command::SubmitArray(commands::SubmitArray {

@@ -131,6 +131,7 @@ impl World {
                 Command::NoteOutage(_) => self.count("proposed: outage notices"),
                 Command::MakeRoom(_) => self.count("proposed: steps of rolling updates"),
                 Command::ReplaceReplica(_) => self.count("proposed: replica replacements"),
+                Command::MoveReplicas(_) => self.count("proposed: moves of replicas"),
                 Command::JudgeCanary(_) => self.count("proposed: canary verdicts"),
                 _ => {}
             }

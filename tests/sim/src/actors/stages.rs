@@ -1,19 +1,22 @@
 //! Leads a simulation from the end of its faults to the clean-up. A stage ends when production has recovered as far as
-//! it can, and its owner has been notified of the rest (I15).
+//! it can, and its owner has been notified of the rest (I15), and no run within its quota is owed a start (I16).
 
-use super::users::{budget, node_repairs};
+use super::users::{budget, node_repairs, with_all_tags};
 use crate::Defect;
 use crate::recovery::{CHECK_INTERVAL_US, Cluster, Recovery, gpus};
 use crate::state::serving::Stage;
 use crate::timing::STAGE_TIMEOUT_US;
 use crate::world::{SimEvent, World};
 use coordinator_core::commands::Command;
-use coordinator_fixtures::quota;
-use platform_spec::{RunId, TenantName};
+use coordinator_fixtures::{quota, submit};
+use coordinator_scheduler::plan;
+use platform_spec::{PoolName, RunId, TenantName, WorkloadSpec};
 use std::collections::BTreeMap;
 
 /// Consecutive checks without an open duty after which a stage ends.
 const SETTLED_CHECKS: u32 = 3;
+/// Covers an agent's way back to the leader, a preempted run's grace period, and the start of replicas that move.
+const GUARANTEE_SLACK_US: u64 = 90_000_000;
 
 impl World {
     pub fn check_recovery(&mut self) {
@@ -26,6 +29,8 @@ impl World {
         }
         self.schedule(CHECK_INTERVAL_US, SimEvent::CheckRecovery);
         self.advance_clocks_to_log_time();
+
+        let is_owed_nothing = self.check_guarantee();
 
         let cluster = Cluster {
             state: &self.oracle.reference,
@@ -44,7 +49,10 @@ impl World {
             }
         };
 
-        let is_quiet = is_settled && self.serving.setup.is_empty() && self.are_calls_complete();
+        let is_quiet = is_settled
+            && is_owed_nothing
+            && self.serving.setup.is_empty()
+            && self.are_calls_complete();
         self.serving.settled_checks = if is_quiet {
             self.serving.settled_checks + 1
         } else {
@@ -64,6 +72,65 @@ impl World {
         self.begin_next_stage();
     }
 
+    /// Returns whether the stage may end as far as I16 is concerned.
+    fn check_guarantee(&mut self) -> bool {
+        let (state, watch) = (&self.oracle.reference, &mut self.oracle.guarantee);
+        // Some policies protect borrowers for longer than a stage lasts.
+        let is_checked = state.policy().minimum_run_ms * 1000 < STAGE_TIMEOUT_US
+            && self.planted != Some(Defect::ReplicasAsBatchRuns);
+        if !is_checked {
+            return true;
+        }
+
+        let Err(violation) = watch.observe(
+            state,
+            &plan(state, state.time_us()),
+            self.now_us,
+            GUARANTEE_SLACK_US,
+        ) else {
+            return watch.is_settled();
+        };
+        self.log_live_runs();
+        self.oracle
+            .record_violation(self.now_us, "I16", format!("{violation:?}"));
+        false
+    }
+
+    /// Gives the tenant without deployments the GPUs that no other tenant is guaranteed, and asks for up to a node.
+    fn claim_quota(&mut self) {
+        let (state, pool, owner) = (
+            &self.oracle.reference,
+            PoolName::default_pool(),
+            TenantName::default_tenant(),
+        );
+        let total: u64 = state
+            .nodes()
+            .values()
+            .map(|node| node.devices.len() as u64)
+            .sum();
+        let others = state
+            .tenants()
+            .values()
+            .filter(|tenant| tenant.name != owner);
+        let taken_milli: u64 = others
+            .filter_map(|tenant| Some(tenant.quotas.get(&pool)?.quota_milli))
+            .sum();
+        let left = total.saturating_sub(taken_milli.div_ceil(1000));
+
+        let spec = WorkloadSpec {
+            cpu_milli: Some(8_000),
+            memory_mib: Some(64 * 1024),
+            ..with_all_tags(coordinator_fixtures::gpus(left.clamp(1, 4) as u32))
+        };
+        self.call(Some(Command::SetQuota(quota(
+            owner.as_str(),
+            left,
+            None,
+            None,
+        ))));
+        self.call(Some(submit(spec)));
+    }
+
     fn begin_next_stage(&mut self) {
         let stage = match self.serving.stage {
             Stage::Healed => {
@@ -80,7 +147,11 @@ impl World {
                 self.update_deployments();
                 Stage::Updated
             }
-            Stage::Updated | Stage::CleanUp => Stage::CleanUp,
+            Stage::Updated => {
+                self.claim_quota();
+                Stage::QuotaClaimed
+            }
+            Stage::QuotaClaimed | Stage::CleanUp => Stage::CleanUp,
         };
 
         self.log_line(|| format!("stage {stage:?} begins"));

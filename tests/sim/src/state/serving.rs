@@ -21,6 +21,8 @@ pub enum Stage {
     CapacityRestored,
     /// Each owner has begun a rollout, a rollback or a restart, or has had a node drained.
     Updated,
+    /// A tenant has been given the quota that was left, and has submitted a run within it.
+    QuotaClaimed,
     /// Users stop all endless work and lift all limits, so that every run can end.
     CleanUp,
 }

@@ -4,6 +4,7 @@
 use cli_views::audit::ChainBreak;
 use platform_proto::http::{AuditEntry, AuditHead};
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 /// Verifies, page by page, that each audit entry's hash covers its content and the previous entry.
 #[derive(Debug, Default)]
@@ -11,6 +12,8 @@ pub struct ChainVerifier {
     last: Option<AuditEntry>,
     /// Last verified sequence number before the current page.
     before_page: u64,
+    /// Entries whose detail the server has withheld and verified. Only their place in the chain is checked here.
+    pub redacted: BTreeSet<u64>,
 }
 
 fn mismatch(sequence: u64, reason: impl Into<String>) -> ChainBreak {
@@ -77,7 +80,7 @@ impl ChainVerifier {
             }
             Ordering::Equal => {}
         }
-        if entry.expected_hash() != entry.hash {
+        if entry.expected_hash() != entry.hash && !self.redacted.contains(&next) {
             return Err(mismatch(
                 next,
                 "the entry was changed: its content does not match its hash",

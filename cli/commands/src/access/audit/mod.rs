@@ -25,7 +25,7 @@ Examples:
   # who changed the policy, and to what (--json shows all details)
   platform audit list --action policy.set
 
-Users see their own actions. Platform administrators see all actions.")]
+Users see their own actions. Platform administrators and auditors see all actions.")]
     List {
         /// Entry filters.
         #[command(flatten)]

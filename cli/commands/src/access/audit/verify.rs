@@ -26,11 +26,12 @@ pub async fn verify(client: &Client, printer: &Printer) -> Outcome {
             return Err(Failure::forbidden(
                 "verification needs the entire audit log, but you can only read your own entries",
             )
-            .allowed("role platform-admin")
+            .allowed("role platform-admin or auditor")
             .hint("see your own entries with: platform audit list"));
         };
         bar.set_length(head.sequence);
         let was_full = page.entries.len() == PAGE_SIZE as usize;
+        chain.redacted.extend(page.redacted);
         let verified = chain.verify_page(page.entries);
         bar.set_position(chain.last_sequence());
         let result = verified.and_then(|()| chain.is_complete(&head, was_full));
@@ -48,6 +49,13 @@ pub async fn verify(client: &Client, printer: &Printer) -> Outcome {
         break (verdict, response.missing);
     };
     bar.finish_and_clear();
+    if !chain.redacted.is_empty() {
+        let count = chain.redacted.len();
+        printer.note(&format!(
+            "redacted entries, whose content only the server could verify: {count}"
+        ));
+    }
+
     let is_valid = verdict.holds;
     let result = ReportWithGaps {
         report: verdict,

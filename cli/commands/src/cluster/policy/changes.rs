@@ -8,7 +8,7 @@ use cli_client::parse::{self, OptionalDuration, priorities};
 use cli_output::failure::Failure;
 use cli_project::dependencies::{self, normalise_package_name};
 use platform_proto::http::{PolicyView, PriorityClassView, ScheduledPriceView, TagRule};
-use platform_spec::Zone;
+use platform_spec::{HostResource, Zone};
 
 /// Requested changes to the policy.
 #[derive(Debug, Clone, Default, PartialEq, Args)]
@@ -50,6 +50,12 @@ pub struct PolicyChanges {
     /// Price of a GPU-hour for GPU models without their own price
     #[arg(long, value_name = "MONEY", value_parser = parse::money_micro)]
     pub default_price: Option<u64>,
+    /// Hourly price of a CPU core that a run reserves with --cpus; 0 makes it free: 0.04
+    #[arg(long, value_name = "MONEY", value_parser = parse::money_micro)]
+    pub cpu_price: Option<u64>,
+    /// Hourly price of a GiB that a run reserves with --memory; 0 makes it free: 0.005
+    #[arg(long, value_name = "MONEY", value_parser = parse::money_micro)]
+    pub memory_price: Option<u64>,
     /// Currency of every price
     #[arg(long, value_name = "CODE")]
     pub currency: Option<String>,
@@ -126,10 +132,12 @@ pub struct PolicyChanges {
 impl PolicyChanges {
     /// Rejects an empty set of changes, and `--from` without a price.
     pub fn check(&self) -> Result<(), Failure> {
-        let has_price = !self.prices.is_empty() || !self.no_prices.is_empty();
+        let has_price = !self.prices.is_empty()
+            || !self.no_prices.is_empty()
+            || self.cpu_price.or(self.memory_price).is_some();
         if self.prices_from.is_some() && !has_price {
             return Err(Failure::usage("--from requires a price change")
-                .allowed("--from with --price or --no-price"));
+                .allowed("--from with --price, --no-price, --cpu-price or --memory-price"));
         }
         if *self == PolicyChanges::default() {
             return Err(
@@ -140,7 +148,15 @@ impl PolicyChanges {
     }
 
     /// Returns `policy` with these changes applied.
-    pub fn apply(self, mut policy: PolicyView, zone: &Zone) -> Result<PolicyView, Failure> {
+    pub fn apply(mut self, mut policy: PolicyView, zone: &Zone) -> Result<PolicyView, Failure> {
+        for (resource, price) in [
+            (HostResource::Cpu, self.cpu_price),
+            (HostResource::Memory, self.memory_price),
+        ] {
+            self.prices
+                .extend(price.map(|price| (resource.sku().to_owned(), price)));
+        }
+
         let rule = |(key, allowed)| (key, TagRule { allowed });
         let tags = self.require_tags.into_iter().map(rule);
         let required = &mut policy.required_tags;

@@ -130,9 +130,12 @@ pub struct RunArgs {
     /// Secret to provide to the run, from `platform secrets list`; repeatable
     #[arg(long = "secret", value_name = "NAME", help_heading = WORKLOAD)]
     pub secrets: Vec<String>,
-    /// Maximum runtime: 2h, 90m
+    /// Maximum runtime of each attempt: 2h, 90m
     #[arg(long = "time-limit", value_name = "TIME", value_parser = parse::duration_ms, help_heading = WORKLOAD)]
     pub time_limit_ms: Option<u64>,
+    /// Maximum runtime of all attempts together, across retries and preemptions: 12h
+    #[arg(long = "total-time-limit", value_name = "TIME", value_parser = parse::duration_ms, help_heading = WORKLOAD)]
+    pub total_time_limit_ms: Option<u64>,
     /// Signal the run this long before its time limit, so that it can checkpoint: 5m, 5m:SIGUSR2
     #[arg(long, value_name = "TIME[:SIGNAL]", value_parser = parse::warning, help_heading = WORKLOAD)]
     pub warn_before: Option<Warning>,
@@ -235,6 +238,7 @@ impl RunArgs {
             priority_class,
             never_preempts: false,
             time_limit_ms: self.time_limit_ms,
+            total_time_limit_ms: self.total_time_limit_ms,
             retries: self.retries.unwrap_or(0),
             tenant: self.tenant,
             preemptible: match self.no_preempt {

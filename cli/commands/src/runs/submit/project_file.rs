@@ -12,7 +12,7 @@ use std::path::Path;
 
 pub const FILE: &str = "platform.toml";
 
-const KEYS: [&str; 34] = [
+const KEYS: [&str; 35] = [
     "name",
     "gpus",
     "gpu_fraction",
@@ -28,6 +28,7 @@ const KEYS: [&str; 34] = [
     "spread",
     "on_disconnect",
     "time_limit",
+    "total_time_limit",
     "retries",
     "start_within",
     "warn_before",
@@ -117,6 +118,10 @@ fn parse(text: &str, mut args: RunArgs) -> Result<RunArgs, Failure> {
             }
             "time_limit" => set_default(
                 &mut args.time_limit_ms,
+                entry.parse_with(parse::duration_ms)?,
+            ),
+            "total_time_limit" => set_default(
+                &mut args.total_time_limit_ms,
                 entry.parse_with(parse::duration_ms)?,
             ),
             "retries" => set_default(&mut args.retries, entry.integer(0, 100)? as u32),

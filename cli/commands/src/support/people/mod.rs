@@ -1,5 +1,6 @@
 //! `platform people`: manages the list of engineers. Adoption reports show what share of them use the platform.
 
+mod add_tenant;
 mod file;
 
 use clap::{Args, Subcommand};
@@ -41,6 +42,8 @@ pub enum People {
         #[arg(value_name = "USER")]
         user: Option<String>,
     },
+    /// Add a person to a further tenant, or change their role there
+    AddTenant(add_tenant::AddTenant),
     /// Remove a person from the directory, and optionally revoke their access
     Remove(Remove),
     /// Show and assign onboarding buddies
@@ -98,6 +101,7 @@ pub async fn run(client: &Client, printer: &Printer, subcommand: People) -> Outc
         People::Show { user } => show(client, printer, user).await,
         People::Remove(args) if args.revoke_access => revoke_access(client, printer, args).await,
         People::Remove(args) => remove(client, printer, args).await,
+        People::AddTenant(args) => add_tenant::run(client, printer, args).await,
         People::Buddy(args) => super::buddy::run(client, printer, args).await,
     }
 }
@@ -143,6 +147,14 @@ async fn revoke_access(client: &Client, printer: &Printer, args: Remove) -> Outc
     printer.result(&revoked, |paint| {
         cli_views::access_revoked(&revoked, amounts::now_us(), paint)
     })?;
+    if let Some(home) = revoked.remains_in.as_ref().filter(|_| !args.forget) {
+        printer.note(&format!(
+            "this ends only the membership in {}; {} stays in {home}",
+            revoked.tenant, args.user
+        ));
+        return Ok(exit::DONE);
+    }
+
     match remove_entry(client, &args).await {
         Ok((_, message)) => printer.note(&message),
         Err(failure) if failure.exit == exit::NOT_FOUND && args.forget => {

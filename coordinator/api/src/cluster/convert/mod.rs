@@ -3,3 +3,4 @@
 pub mod health;
 pub mod node;
 pub(crate) mod quota;
+pub mod reservation;

@@ -4,7 +4,7 @@ use super::health;
 use coordinator_core::nodes::{Node, NodeCondition};
 use coordinator_core::prefetch::is_runtime_variant;
 use coordinator_services::agents::sessions::NodeTelemetry;
-use platform_proto::http::{DeviceView, NodeView};
+use platform_proto::http::{DeviceView, NodeReservationView, NodeView};
 use platform_spec::RunId;
 use std::collections::BTreeSet;
 
@@ -25,7 +25,11 @@ fn unsent_data_suffix(node: &Node) -> String {
 }
 
 /// Builds a node's HTTP view, including its latest telemetry.
-pub fn node_view(node: &Node, seen: Option<&NodeTelemetry>) -> NodeView {
+pub fn node_view(
+    node: &Node,
+    seen: Option<&NodeTelemetry>,
+    reservations: Vec<NodeReservationView>,
+) -> NodeView {
     let description = node.reported();
     // A node can be both lost and cordoned (or draining). In that case, show the reason for each state.
     let lost_reason = if node.is_lost() {
@@ -63,6 +67,7 @@ pub fn node_view(node: &Node, seen: Option<&NodeTelemetry>) -> NodeView {
         gang_address: description.gang_address.map(|address| address.to_string()),
         state: state.to_owned(),
         reason,
+        reservations,
         drain_deadline_us: match node.condition {
             NodeCondition::Draining { deadline_us, .. } => Some(deadline_us),
             _ => None,
@@ -162,7 +167,10 @@ mod tests {
                 (Some(1), "new driver; heartbeat timed out"),
             ] {
                 node.lost_us = lost_us;
-                assert_eq!(node_view(&node, None).reason.as_deref(), Some(expected));
+                assert_eq!(
+                    node_view(&node, None, Vec::new()).reason.as_deref(),
+                    Some(expected)
+                );
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Converts quotas and pool settings between their HTTP and stored forms.
 
-use crate::server::ApiError;
-use coordinator_admission::quotas::{self, QuotaDimension};
+use crate::server::{ApiError, Identity};
+use coordinator_admission::quotas::{self, QuotaDimension, UsageLimits};
 use coordinator_core::commands::QuotaChange;
 use coordinator_core::placement::Preemption;
 use coordinator_core::state::State;
@@ -53,6 +53,16 @@ pub fn quota_view(state: &State, tenant: &TenantName, dimension: QuotaDimension<
     let entry = quotas::quota_of(state.tenants(), tenant, dimension);
     let used_milli = state.used_on(tenant, dimension);
     let uncovered_milli = used_milli.saturating_sub(covered_milli(state, tenant, dimension));
+
+    let limits = match dimension.model {
+        None => state.tenants().own_usage_limits(tenant, pool),
+        Some(_) => UsageLimits::default(),
+    };
+    let reserved = state
+        .limited_use(tenant, pool)
+        .map(|used| used.usage(None))
+        .unwrap_or_default();
+
     QuotaView {
         tenant: tenant.to_string(),
         pool: pool.to_string(),
@@ -68,7 +78,13 @@ pub fn quota_view(state: &State, tenant: &TenantName, dimension: QuotaDimension<
         borrowed_milli: usage.borrowed_milli.min(uncovered_milli),
         lent_milli: usage.lent_milli,
         waiting_milli,
-        preempts: Vec::new(),
+        per_user_gpu_milli: limits.per_user_gpu_milli,
+        cpu_limit_milli: limits.cpu_milli,
+        memory_limit_mib: limits.memory_mib,
+        user_fair_share: limits.user_fair_share,
+        used_cpu_milli: limits.cpu_milli.map(|_| reserved.cpu_milli),
+        used_memory_mib: limits.memory_mib.map(|_| reserved.memory_mib),
+        ..QuotaView::default()
     }
 }
 
@@ -83,12 +99,14 @@ pub fn change_from_http(request: &QuotaRequest) -> Result<QuotaChange, ApiError>
     })
 }
 
-pub fn preempted_view(state: &State, preemption: Preemption) -> PreemptedView {
+pub fn preempted_view(state: &State, identity: &Identity, preemption: Preemption) -> PreemptedView {
     let find = |id| state.runs().get(&id);
     let tenant = |id| find(id).map_or_else(String::new, |run| run.tenant.to_string());
     PreemptedView {
         run: preemption.run.to_string(),
-        name: find(preemption.run).map_or_else(String::new, |run| run.spec.name.clone()),
+        name: find(preemption.run)
+            .filter(|run| identity.may_see(&run.tenant))
+            .map_or_else(String::new, |run| run.spec.name.clone()),
         tenant: tenant(preemption.run),
         claimant: preemption.claimant.to_string(),
         claimant_tenant: tenant(preemption.claimant),

@@ -14,7 +14,11 @@ const SECTIONS: &str = "[[tenant]], [[pool]], [[quota]], [[budget]], [[volume]],
 pub type Entries<'a> = BTreeMap<SettingId, Node<'a>>;
 
 pub fn line_at(text: &str, offset: usize) -> usize {
-    text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1
+    text.bytes()
+        .take(offset)
+        .filter(|byte| *byte == b'\n')
+        .count()
+        + 1
 }
 
 /// Checks the syntax, keys and types of a file.
@@ -27,7 +31,8 @@ pub fn parse(text: &str) -> Visited<Entries<'_>> {
     let mut tables = Vec::new();
     for (section, node) in root.get_ref().iter() {
         let name: &str = section.get_ref();
-        let invalid = |message: String| error_at(section, Rejection::invalid(message).allowed(SECTIONS));
+        let invalid =
+            |message: String| error_at(section, Rejection::invalid(message).allowed(SECTIONS));
         let id = placeholder_id(name).ok_or_else(|| invalid(format!("unknown key {name:?}")))?;
         match node.get_ref() {
             _ if id == SettingId::Policy => tables.push((id, node)),
@@ -45,8 +50,14 @@ pub fn parse(text: &str) -> Visited<Entries<'_>> {
         reader.finish()?;
 
         if let Some(first) = entries.insert(id.clone(), node.clone()) {
-            let message = format!("duplicate {id}: it is already on line {}", line_at(text, first.span().start));
-            return Err(error_at(node, Rejection::invalid(message).hint("merge the two entries")));
+            let message = format!(
+                "duplicate {id}: it is already on line {}",
+                line_at(text, first.span().start)
+            );
+            return Err(error_at(
+                node,
+                Rejection::invalid(message).hint("merge the two entries"),
+            ));
         }
     }
 
@@ -54,7 +65,10 @@ pub fn parse(text: &str) -> Visited<Entries<'_>> {
         let rejection = Rejection::invalid("the file contains no settings")
             .allowed(SECTIONS)
             .hint("start from the output of: platform settings export");
-        return Err(FileError { offset: 0, rejection });
+        return Err(FileError {
+            offset: 0,
+            rejection,
+        });
     }
     Ok(entries)
 }
@@ -65,7 +79,11 @@ fn placeholder_id(section: &str) -> Option<SettingId> {
     match section {
         "tenant" => Some(SettingId::Tenant(tenant)),
         "pool" => Some(SettingId::Pool(pool)),
-        "quota" => Some(SettingId::Quota(QuotaId { tenant, pool, model: None })),
+        "quota" => Some(SettingId::Quota(QuotaId {
+            tenant,
+            pool,
+            model: None,
+        })),
         "budget" => Some(SettingId::Budget(String::new())),
         "volume" => Some(SettingId::Volume(String::new())),
         "policy" => Some(SettingId::Policy),
@@ -74,7 +92,12 @@ fn placeholder_id(section: &str) -> Option<SettingId> {
 }
 
 /// Reads an entry that [`parse`] has checked. Omitted keys keep their `current` values, or get their defaults when pruning.
-pub fn read(id: &SettingId, node: &Node<'_>, current: Option<&Setting>, options: ReadOptions) -> Visited<Setting> {
+pub fn read(
+    id: &SettingId,
+    node: &Node<'_>,
+    current: Option<&Setting>,
+    options: ReadOptions,
+) -> Visited<Setting> {
     let mut setting = match current {
         Some(current) if !options.prune => current.clone(),
         _ => keys::defaults(id),

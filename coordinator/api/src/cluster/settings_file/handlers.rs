@@ -13,8 +13,8 @@ use coordinator_core::state::State;
 use coordinator_driver::now_us;
 use coordinator_services::archive::ArchiveFilter;
 use platform_proto::http::{
-    ApplySettingsRequest, MAX_SETTINGS_FILE_BYTES, PolicyTested, RefusedUnderPolicy, RetentionRequest, RetentionView, SettingsFile,
-    SettingsReport, SettingsSimulation,
+    ApplySettingsRequest, MAX_SETTINGS_FILE_BYTES, PolicyTested, RefusedUnderPolicy,
+    RetentionRequest, RetentionView, SettingsFile, SettingsReport, SettingsSimulation,
 };
 use platform_spec::{DAY_US, Policy, Role, check_loader};
 use serde_json::json;
@@ -27,7 +27,9 @@ const MAX_POLICY_TEST_RUNS: usize = 10_000;
 pub async fn export(Call { app, identity }: Call) -> Result<Json<SettingsFile>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
     let settings = app.driver.read(State::settings);
-    Ok(Json(SettingsFile { toml: writer::export(&settings) }))
+    Ok(Json(SettingsFile {
+        toml: writer::export(&settings),
+    }))
 }
 
 /// PUT /v1/settings. Checks a settings file, and applies it in one log entry.
@@ -37,7 +39,13 @@ pub async fn apply(
     Json(request): Json<ApplySettingsRequest>,
 ) -> Result<Json<SettingsReport>, ApiError> {
     identity.require(Role::PlatformAdmin)?;
-    let ApplySettingsRequest { toml, prune, dry_run, simulate, if_revision } = request;
+    let ApplySettingsRequest {
+        toml,
+        prune,
+        dry_run,
+        simulate,
+        if_revision,
+    } = request;
     if simulate && !dry_run {
         return Err(ApiError::invalid("`simulate` needs `dry_run`"));
     }
@@ -48,7 +56,9 @@ pub async fn apply(
     }
     if if_revision.is_some_and(|seen| seen != report.revision) {
         let message = "someone else changed these settings after your preview";
-        return Err(ApiError::new(StatusCode::CONFLICT, "conflict", message).hint("apply the file again"));
+        return Err(
+            ApiError::new(StatusCode::CONFLICT, "conflict", message).hint("apply the file again")
+        );
     }
 
     if dry_run {
@@ -57,16 +67,27 @@ pub async fn apply(
             report.simulation = Some(Box::pin(simulate_changes(&app, changes, &mut report)).await?);
         }
     } else {
-        app.propose(&identity, key.validate()?, Command::ApplySettings(ApplySettings { changes })).await?;
+        app.propose(
+            &identity,
+            key.validate()?,
+            Command::ApplySettings(ApplySettings { changes }),
+        )
+        .await?;
         report.applied = true;
     }
     Ok(Json(report))
 }
 
-async fn prepare(app: &App, toml: String, prune: bool) -> Result<(Vec<SettingChange>, SettingsReport), ApiError> {
+async fn prepare(
+    app: &App,
+    toml: String,
+    prune: bool,
+) -> Result<(Vec<SettingChange>, SettingsReport), ApiError> {
     if toml.len() > MAX_SETTINGS_FILE_BYTES {
-        return Err(ApiError::invalid(format!("a file of {} bytes is too large", toml.len()))
-            .allowed(format!("up to {} MiB", MAX_SETTINGS_FILE_BYTES >> 20)));
+        return Err(
+            ApiError::invalid(format!("a file of {} bytes is too large", toml.len()))
+                .allowed(format!("up to {} MiB", MAX_SETTINGS_FILE_BYTES >> 20)),
+        );
     }
 
     // Omitted keys come from the state, so it must include every acknowledged change.
@@ -74,7 +95,11 @@ async fn prepare(app: &App, toml: String, prune: bool) -> Result<(Vec<SettingCha
     let app = app.clone();
     run_blocking(move || {
         let state = app.driver.read(State::clone);
-        let target = Target { state: &state, now_us: now_us().max(state.time_us()), is_cluster: app.member.is_some() };
+        let target = Target {
+            state: &state,
+            now_us: now_us().max(state.time_us()),
+            is_cluster: app.member.is_some(),
+        };
         let plan = plan(&target, &toml, prune)?;
         let report = SettingsReport {
             applied: false,
@@ -92,32 +117,58 @@ async fn prepare(app: &App, toml: String, prune: bool) -> Result<(Vec<SettingCha
 
 /// Returns the old and the new policy, if it changes.
 fn policy_change(changes: &[SettingChange]) -> Option<(&PolicySettings, &PolicySettings)> {
-    changes.iter().find_map(|change| match (&change.before, &change.after) {
-        (Some(Setting::Policy(before)), Some(Setting::Policy(after))) => Some((&**before, &**after)),
-        _ => None,
-    })
+    changes
+        .iter()
+        .find_map(|change| match (&change.before, &change.after) {
+            (Some(Setting::Policy(before)), Some(Setting::Policy(after))) => {
+                Some((&**before, &**after))
+            }
+            _ => None,
+        })
 }
 
-async fn preview_retention(app: &App, identity: Identity, changes: &[SettingChange]) -> Result<Option<RetentionView>, ApiError> {
-    let Some((before, after)) = policy_change(changes) else { return Ok(None) };
-    let mut periods = before.retention.rules().into_iter().zip(after.retention.rules());
+async fn preview_retention(
+    app: &App,
+    identity: Identity,
+    changes: &[SettingChange],
+) -> Result<Option<RetentionView>, ApiError> {
+    let Some((before, after)) = policy_change(changes) else {
+        return Ok(None);
+    };
+    let mut periods = before
+        .retention
+        .rules()
+        .into_iter()
+        .zip(after.retention.rules());
     if !periods.any(|((_, old), (_, new))| new.unwrap_or(u64::MAX) < old.unwrap_or(u64::MAX)) {
         return Ok(None);
     }
 
-    let call = Call { app: app.clone(), identity };
-    let request = RetentionRequest { rules: after.retention, dry_run: true };
+    let call = Call {
+        app: app.clone(),
+        identity,
+    };
+    let request = RetentionRequest {
+        rules: after.retention,
+        dry_run: true,
+    };
     let Json(view) = retention::set(call, IdempotencyKey::default(), Json(request)).await?;
     Ok(Some(view))
 }
 
 /// Settings can be changed while the database is down, so a part that needs it fails with only a warning.
-async fn simulate_changes(app: &App, changes: Vec<SettingChange>, report: &mut SettingsReport) -> Result<SettingsSimulation, ApiError> {
+async fn simulate_changes(
+    app: &App,
+    changes: Vec<SettingChange>,
+    report: &mut SettingsReport,
+) -> Result<SettingsSimulation, ApiError> {
     let mut policy = None;
     if let Some((_, after)) = policy_change(&changes) {
         match test_policy(app, &after.policy).await {
             Ok(tested) => policy = Some(tested),
-            Err(error) => report.warnings.push(format!("the policy was not tested: {}", error.body.message)),
+            Err(error) => report
+                .warnings
+                .push(format!("the policy was not tested: {}", error.body.message)),
         }
     }
 
@@ -127,7 +178,10 @@ async fn simulate_changes(app: &App, changes: Vec<SettingChange>, report: &mut S
     let (mut effect, changed) = run_blocking(move || previews::simulate(copy, command)).await?;
     effect.revision.clone_from(&report.revision);
     if let Some(body) = effect.rejection.take() {
-        return Err(ApiError { status: StatusCode::CONFLICT, body });
+        return Err(ApiError {
+            status: StatusCode::CONFLICT,
+            body,
+        });
     }
 
     let mut replay = None;
@@ -135,21 +189,34 @@ async fn simulate_changes(app: &App, changes: Vec<SettingChange>, report: &mut S
         let with_changes = move |baseline: &State| Ok(changed.replay_baseline(baseline.time_us()));
         match previews::replay_recent(app, with_changes).await {
             Ok(waits) => replay = Some(waits),
-            Err(error) => report.warnings.push(format!("past runs were not replayed: {}", error.body.message)),
+            Err(error) => report.warnings.push(format!(
+                "past runs were not replayed: {}",
+                error.body.message
+            )),
         }
     }
-    Ok(SettingsSimulation { effect, replay, policy })
+    Ok(SettingsSimulation {
+        effect,
+        replay,
+        policy,
+    })
 }
 
 /// Unlike `POST /v1/policy/test`, this accepts a policy that names tenants which do not exist yet.
 async fn test_policy(app: &App, policy: &Policy) -> Result<PolicyTested, ApiError> {
     let since_us = now_us().saturating_sub(POLICY_TEST_PERIOD_US);
-    let scan = app.archive().scan(ArchiveFilter { ended_since_us: Some(since_us), ..ArchiveFilter::default() });
-    let mut scan = scan.matching(|_, run| run.submitted_us >= since_us && run.spec.serving.is_none());
+    let scan = app.archive().scan(ArchiveFilter {
+        ended_since_us: Some(since_us),
+        ..ArchiveFilter::default()
+    });
+    let mut scan =
+        scan.matching(|_, run| run.submitted_us >= since_us && run.spec.serving.is_none());
     let recent = scan.take(MAX_POLICY_TEST_RUNS).await?;
 
     let (checked, rejected) = app.driver.read(|state| {
-        state.dry_run_policy(policy, recent.iter().map(|record| &record.run), |spec| Ok(check_loader(&spec.environment)?))
+        state.dry_run_policy(policy, recent.iter().map(|record| &record.run), |spec| {
+            Ok(check_loader(&spec.environment)?)
+        })
     });
     let refused = rejected.into_iter().map(|submission| RefusedUnderPolicy {
         what: submission.subject,
@@ -157,5 +224,8 @@ async fn test_policy(app: &App, policy: &Policy) -> Result<PolicyTested, ApiErro
         tenant: submission.tenant.to_string(),
         message: submission.rejection.message,
     });
-    Ok(PolicyTested { judged: checked as u64, refused: refused.collect() })
+    Ok(PolicyTested {
+        judged: checked as u64,
+        refused: refused.collect(),
+    })
 }

@@ -3,13 +3,18 @@
 //! Structs are destructured without `..`, so that a new field does not compile until it has a key.
 
 use super::policy_keys;
-use super::values::{COUNT, DURATION, EXCEPTION, FLAG, Format, HOST, MEMORY, MILLI, MONEY, ORDER, PERIOD, POOL, TAG, TENANT, TEXT, USER};
+use super::values::{
+    COUNT, DURATION, EXCEPTION, FLAG, Format, HOST, MEMORY, MILLI, MONEY, ORDER, PERIOD, POOL, TAG,
+    TENANT, TEXT, USER,
+};
 use super::visitor::{Visited, Visitor};
 use crate::provisioning::convert::DEFAULT_IDLE_TIMEOUT_MS;
 use coordinator_admission::Rejection;
 use coordinator_admission::quotas::{Quota, UsageLimits};
 use coordinator_core::budgets::{Budget, BudgetPeriod, BudgetScope};
-use coordinator_core::declared::{PolicySettings, QuotaId, QuotaSettings, Setting, SettingId, TenantSettings};
+use coordinator_core::declared::{
+    PolicySettings, QuotaId, QuotaSettings, Setting, SettingId, TenantSettings,
+};
 use platform_spec::provisioning::{HostKind, NodeSize, Provisioning};
 use platform_spec::volumes::Volume;
 use platform_spec::{Policy, Pool, RetentionPolicy, TenantName};
@@ -21,7 +26,11 @@ pub fn identity(table: &mut impl Visitor, id: &mut SettingId) -> Visited {
         SettingId::Tenant(name) => required(table, "name", &TENANT, name),
         SettingId::Pool(name) => required(table, "name", &POOL, name),
         SettingId::Budget(name) | SettingId::Volume(name) => required(table, "name", &TEXT, name),
-        SettingId::Quota(QuotaId { tenant, pool, model }) => {
+        SettingId::Quota(QuotaId {
+            tenant,
+            pool,
+            model,
+        }) => {
             required(table, "tenant", &TENANT, tenant)?;
             table.field("pool", &POOL, pool)?;
             table.optional("model", &TEXT, model)
@@ -53,7 +62,11 @@ pub fn defaults(id: &SettingId) -> Setting {
             owned_tags: BTreeSet::new(),
         }),
         SettingId::Pool(name) => Setting::Pool(Pool::new(name)),
-        SettingId::Quota(id) => Setting::Quota(QuotaSettings { id, gpus: None, limits: UsageLimits::default() }),
+        SettingId::Quota(id) => Setting::Quota(QuotaSettings {
+            id,
+            gpus: None,
+            limits: UsageLimits::default(),
+        }),
         SettingId::Budget(name) => Setting::Budget(Budget {
             name,
             scope: BudgetScope::Tenant(TenantName::default_tenant()),
@@ -64,21 +77,37 @@ pub fn defaults(id: &SettingId) -> Setting {
             stop_production: false,
             created_us: 0,
         }),
-        SettingId::Volume(name) => Setting::Volume(Volume { name, ..Volume::default() }),
+        SettingId::Volume(name) => Setting::Volume(Volume {
+            name,
+            ..Volume::default()
+        }),
         SettingId::Policy => Setting::Policy(Box::new(PolicySettings {
-            policy: Policy { version: 0, ..Policy::default() },
+            policy: Policy {
+                version: 0,
+                ..Policy::default()
+            },
             retention: RetentionPolicy::default(),
         })),
     }
 }
 
-fn required<T: Clone>(table: &mut impl Visitor, key: &str, format: &Format<T>, value: &mut T) -> Visited {
+fn required<T: Clone>(
+    table: &mut impl Visitor,
+    key: &str,
+    format: &Format<T>,
+    value: &mut T,
+) -> Visited {
     table.require(&[key]);
     table.field(key, format, value)
 }
 
 /// Visits a list to which a file only adds, and returns the items that the file lists.
-fn grants<T: Clone + Ord>(table: &mut impl Visitor, key: &str, format: &Format<T>, set: &mut BTreeSet<T>) -> Visited<BTreeSet<T>> {
+fn grants<T: Clone + Ord>(
+    table: &mut impl Visitor,
+    key: &str,
+    format: &Format<T>,
+    set: &mut BTreeSet<T>,
+) -> Visited<BTreeSet<T>> {
     let mut items = (!set.is_empty()).then(|| set.iter().cloned().collect());
     table.optional_list(key, format, &mut items)?;
 
@@ -88,17 +117,32 @@ fn grants<T: Clone + Ord>(table: &mut impl Visitor, key: &str, format: &Format<T
 }
 
 fn tenant(table: &mut impl Visitor, tenant: &mut TenantSettings) -> Visited {
-    let TenantSettings { name: _, parent, weight, exceptions, owned_tags } = tenant;
+    let TenantSettings {
+        name: _,
+        parent,
+        weight,
+        exceptions,
+        owned_tags,
+    } = tenant;
     table.optional("parent", &TENANT, parent)?;
     table.field("weight", &COUNT, weight)?;
     grants(table, "owns", &TAG, owned_tags)?;
     table.table("exceptions", |table| {
-        table.entries(&EXCEPTION, exceptions, |table, name, reason| table.optional(name, &TEXT, reason))
+        table.entries(&EXCEPTION, exceptions, |table, name, reason| {
+            table.optional(name, &TEXT, reason)
+        })
     })
 }
 
 fn pool(table: &mut impl Visitor, pool: &mut Pool) -> Visited {
-    let Pool { name: _, description, order, age_bound_ms, max_time_limit_ms, provisioning } = pool;
+    let Pool {
+        name: _,
+        description,
+        order,
+        age_bound_ms,
+        max_time_limit_ms,
+        provisioning,
+    } = pool;
     table.field("description", &TEXT, description)?;
     table.field("order", &ORDER, order)?;
     table.field("age_bound", &DURATION, age_bound_ms)?;
@@ -116,20 +160,49 @@ fn pool(table: &mut impl Visitor, pool: &mut Pool) -> Visited {
 }
 
 fn host_cluster(table: &mut impl Visitor, provisioning: &mut Provisioning) -> Visited {
-    let Provisioning { host, shape, gpu_model, gpu_memory_mib, max_nodes, idle_timeout_ms } = provisioning;
-    let NodeSize { gpus, cpu_milli, memory_mib } = shape;
+    let Provisioning {
+        host,
+        shape,
+        gpu_model,
+        gpu_memory_mib,
+        max_nodes,
+        idle_timeout_ms,
+    } = provisioning;
+    let NodeSize {
+        gpus,
+        cpu_milli,
+        memory_mib,
+    } = shape;
     required(table, "on", &HOST, host)?;
     required(table, "max_nodes", &COUNT, max_nodes)?;
     required(table, "gpus", &COUNT, gpus)?;
     table.field("gpu_model", &TEXT, gpu_model)?;
     table.field("gpu_memory", &MEMORY, gpu_memory_mib)?;
-    unless_default(table, "cpus", &MILLI, cpu_milli, NodeSize::UNKNOWN.cpu_milli)?;
-    unless_default(table, "memory", &MEMORY, memory_mib, NodeSize::UNKNOWN.memory_mib)?;
+    unless_default(
+        table,
+        "cpus",
+        &MILLI,
+        cpu_milli,
+        NodeSize::UNKNOWN.cpu_milli,
+    )?;
+    unless_default(
+        table,
+        "memory",
+        &MEMORY,
+        memory_mib,
+        NodeSize::UNKNOWN.memory_mib,
+    )?;
     table.field("idle_timeout", &DURATION, idle_timeout_ms)
 }
 
 /// Visits a key that exports omit while it has its default.
-fn unless_default<T: Copy + PartialEq>(table: &mut impl Visitor, key: &str, format: &Format<T>, value: &mut T, default: T) -> Visited {
+fn unless_default<T: Copy + PartialEq>(
+    table: &mut impl Visitor,
+    key: &str,
+    format: &Format<T>,
+    value: &mut T,
+    default: T,
+) -> Visited {
     let mut stated = (*value != default).then_some(*value);
     table.optional(key, format, &mut stated)?;
     *value = stated.unwrap_or(default);
@@ -144,10 +217,19 @@ fn quota(table: &mut impl Visitor, quota: &mut QuotaSettings) -> Visited {
     table.optional("gpus", &MILLI, &mut quota_milli)?;
     table.optional("limit", &MILLI, &mut limit_milli)?;
     table.optional("lend", &MILLI, &mut lend_milli)?;
-    *gpus = quota_milli.map(|quota_milli| Quota { quota_milli, limit_milli, lend_milli });
+    *gpus = quota_milli.map(|quota_milli| Quota {
+        quota_milli,
+        limit_milli,
+        lend_milli,
+    });
 
     if id.model.is_none() {
-        let UsageLimits { per_user_gpu_milli, cpu_milli, memory_mib, user_fair_share } = limits;
+        let UsageLimits {
+            per_user_gpu_milli,
+            cpu_milli,
+            memory_mib,
+            user_fair_share,
+        } = limits;
         table.optional("per_user", &MILLI, per_user_gpu_milli)?;
         table.optional("cpus", &MILLI, cpu_milli)?;
         table.optional("memory", &MEMORY, memory_mib)?;
@@ -162,7 +244,16 @@ fn quota(table: &mut impl Visitor, quota: &mut QuotaSettings) -> Visited {
 }
 
 fn budget(table: &mut impl Visitor, budget: &mut Budget) -> Visited {
-    let Budget { name: _, scope, amount_micro, period, warn_at_percent, stop, stop_production, created_us: _ } = budget;
+    let Budget {
+        name: _,
+        scope,
+        amount_micro,
+        period,
+        warn_at_percent,
+        stop,
+        stop_production,
+        created_us: _,
+    } = budget;
     budget_scope(table, scope)?;
     required(table, "amount", &MONEY, amount_micro)?;
     table.field("period", &PERIOD, period)?;
@@ -189,13 +280,22 @@ fn budget_scope(table: &mut impl Visitor, scope: &mut BudgetScope) -> Visited {
         (Some(tenant), None, None) => *scope = BudgetScope::Tenant(tenant),
         (None, Some((key, value)), None) => *scope = BudgetScope::Tag { key, value },
         (Some(tenant), None, Some(user)) => *scope = BudgetScope::User { tenant, user },
-        _ => table.reject(Rejection::invalid("a budget needs one scope").allowed("`tenant`, `tenant` with `user`, or `tag`")),
+        _ => table.reject(
+            Rejection::invalid("a budget needs one scope")
+                .allowed("`tenant`, `tenant` with `user`, or `tag`"),
+        ),
     }
     Ok(())
 }
 
 fn volume(table: &mut impl Visitor, volume: &mut Volume) -> Visited {
-    let Volume { name: _, paths, claims, readers, writers } = volume;
+    let Volume {
+        name: _,
+        paths,
+        claims,
+        readers,
+        writers,
+    } = volume;
     let listed_readers = grants(table, "read", &TEXT, readers)?;
     let listed_writers = grants(table, "write", &TEXT, writers)?;
     // A tenant has one kind of access, so the file's replaces the other. Listing both is rejected later.

@@ -6,7 +6,8 @@ use super::visitor::{FileError, Visited};
 use coordinator_admission::quotas::UsageLimits;
 use coordinator_admission::{Rejection, RejectionKind, ensure, list};
 use coordinator_core::declared::{
-    AppliedSettings, PolicySettings, Setting, SettingChange, SettingId, SettingProblem, Settings, difference,
+    AppliedSettings, PolicySettings, Setting, SettingChange, SettingId, SettingProblem, Settings,
+    difference,
 };
 use coordinator_core::state::State;
 use coordinator_services::time_zone;
@@ -46,7 +47,11 @@ pub fn plan(target: &Target<'_>, text: &str, prune: bool) -> Result<Plan, Reject
             RejectionKind::Refused => RejectionKind::Refused,
             _ => RejectionKind::Invalid,
         },
-        message: format!("line {}: {}", line_at(text, offset), shorten(&rejection.message)),
+        message: format!(
+            "line {}: {}",
+            line_at(text, offset),
+            shorten(&rejection.message)
+        ),
         allowed: rejection.allowed.as_deref().map(shorten),
         hint: rejection.hint.as_deref().map(shorten),
     })
@@ -61,7 +66,11 @@ fn shorten(text: &str) -> String {
 }
 
 fn try_plan(target: &Target<'_>, text: &str, prune: bool) -> Visited<Plan> {
-    let planner = Planner { target, current: target.state.settings(), entries: document::parse(text)? };
+    let planner = Planner {
+        target,
+        current: target.state.settings(),
+        entries: document::parse(text)?,
+    };
     planner.check_quota_references()?;
 
     let merged = planner.desired(false)?;
@@ -72,16 +81,26 @@ fn try_plan(target: &Target<'_>, text: &str, prune: bool) -> Visited<Plan> {
         let rejection = Rejection::invalid(format!("too many changes: {}", changes.len()))
             .allowed(format!("up to {MAX_CHANGES} at once"))
             .hint("apply the file in parts");
-        return Err(FileError { offset: planner.offset_of(&excess.id), rejection });
+        return Err(FileError {
+            offset: planner.offset_of(&excess.id),
+            rejection,
+        });
     }
-    let applied = planner.check(&changes).map_err(|problem| planner.locate(*problem, desired, prune))?;
+    let applied = planner
+        .check(&changes)
+        .map_err(|problem| planner.locate(*problem, desired, prune))?;
 
-    let describe = |problem: &SettingProblem| format!("{}: {}", problem.id, problem.rejection.message);
+    let describe =
+        |problem: &SettingProblem| format!("{}: {}", problem.id, problem.rejection.message);
     let mut warnings: Vec<String> = applied.warnings.iter().map(describe).collect();
     if prune {
         warnings.extend(planner.unremovable());
     }
-    Ok(Plan { changes, omitted: difference(&merged, &pruned), warnings })
+    Ok(Plan {
+        changes,
+        omitted: difference(&merged, &pruned),
+        warnings,
+    })
 }
 
 impl Planner<'_> {
@@ -92,13 +111,21 @@ impl Planner<'_> {
     /// These keys identify the entry, so [`Self::locate`] could not find their lines by leaving them out.
     fn check_quota_references(&self) -> Visited {
         for (id, node) in &self.entries {
-            let SettingId::Quota(quota) = id else { continue };
-            for needed in [SettingId::Tenant(quota.tenant.clone()), SettingId::Pool(quota.pool.clone())] {
+            let SettingId::Quota(quota) = id else {
+                continue;
+            };
+            for needed in [
+                SettingId::Tenant(quota.tenant.clone()),
+                SettingId::Pool(quota.pool.clone()),
+            ] {
                 if !self.current.contains_key(&needed) && !self.entries.contains_key(&needed) {
                     let kind = needed.kind();
                     let rejection = Rejection::invalid(format!("{needed} does not exist"))
                         .hint(format!("correct the name, or add a [[{kind}]] for it"));
-                    return Err(error_at(node.get_ref().get(kind).unwrap_or(node), rejection));
+                    return Err(error_at(
+                        node.get_ref().get(kind).unwrap_or(node),
+                        rejection,
+                    ));
                 }
             }
         }
@@ -109,7 +136,12 @@ impl Planner<'_> {
     fn desired(&self, prune: bool) -> Visited<Settings> {
         let mut settings = self.current.clone();
         if prune {
-            settings.retain(|id, _| matches!(id, SettingId::Tenant(_) | SettingId::Pool(_) | SettingId::Policy));
+            settings.retain(|id, _| {
+                matches!(
+                    id,
+                    SettingId::Tenant(_) | SettingId::Pool(_) | SettingId::Policy
+                )
+            });
             for setting in settings.values_mut() {
                 if let Setting::Tenant(tenant) = setting {
                     tenant.exceptions.clear();
@@ -119,7 +151,14 @@ impl Planner<'_> {
         }
 
         for id in self.entries.keys() {
-            self.read_into(&mut settings, id, ReadOptions { prune, cutoff: None })?;
+            self.read_into(
+                &mut settings,
+                id,
+                ReadOptions {
+                    prune,
+                    cutoff: None,
+                },
+            )?;
         }
         Ok(settings)
     }
@@ -129,7 +168,9 @@ impl Planner<'_> {
         let current = self.current.get(id);
         let mut setting = document::read(id, &self.entries[id], current, options)?;
         match (&mut setting, current) {
-            (Setting::Quota(quota), _) if quota.gpus.is_none() && quota.limits == UsageLimits::default() => {
+            (Setting::Quota(quota), _)
+                if quota.gpus.is_none() && quota.limits == UsageLimits::default() =>
+            {
                 settings.remove(id);
                 return Ok(());
             }
@@ -151,9 +192,13 @@ impl Planner<'_> {
         }
 
         // A file outlives the start of its scheduled prices, and must not bring the old prices back.
-        let due = policy.scheduled_prices.partition_point(|price| price.from_us <= self.target.now_us);
+        let due = policy
+            .scheduled_prices
+            .partition_point(|price| price.from_us <= self.target.now_us);
         for price in policy.scheduled_prices.drain(..due) {
-            policy.gpu_hour_price_micro.insert(price.gpu_model, price.price_per_gpu_hour_micro);
+            policy
+                .gpu_hour_price_micro
+                .insert(price.gpu_model, price.price_per_gpu_hour_micro);
         }
     }
 
@@ -161,10 +206,13 @@ impl Planner<'_> {
         for change in changes {
             let checked = match &change.after {
                 Some(Setting::Policy(settings)) => self.check_policy(settings),
-                Some(Setting::Pool(pool)) => ensure(pool.provisioning.is_none() || self.target.is_cluster, || {
-                    Rejection::refused("a pool on a host cluster needs a coordinator with TLS")
-                        .hint("create one with: platform coordinator init --address HOST:PORT")
-                }),
+                Some(Setting::Pool(pool)) => ensure(
+                    pool.provisioning.is_none() || self.target.is_cluster,
+                    || {
+                        Rejection::refused("a pool on a host cluster needs a coordinator with TLS")
+                            .hint("create one with: platform coordinator init --address HOST:PORT")
+                    },
+                ),
                 _ => Ok(()),
             };
             checked.map_err(|rejection| change.id.problem(rejection))?;
@@ -174,11 +222,18 @@ impl Planner<'_> {
 
     /// Makes the checks that the policy's own routes make before they propose a command.
     fn check_policy(&self, settings: &PolicySettings) -> Result<(), Rejection> {
-        Policy::from_wire((&settings.policy).into(), self.target.state.policy(), time_zone::look_up)?;
+        Policy::from_wire(
+            (&settings.policy).into(),
+            self.target.state.policy(),
+            time_zone::look_up,
+        )?;
         for (rule, period_ms) in settings.retention.enabled() {
             ensure(period_ms >= MIN_RETENTION_MS, || {
-                Rejection::invalid(format!("a retention of {period_ms} ms for {} is too short", rule.as_str()))
-                    .allowed("at least 1s, or \"off\" to keep them forever")
+                Rejection::invalid(format!(
+                    "a retention of {period_ms} ms for {} is too short",
+                    rule.as_str()
+                ))
+                .allowed("at least 1s, or \"off\" to keep them forever")
             })?;
         }
         Ok(())
@@ -190,17 +245,32 @@ impl Planner<'_> {
         let SettingProblem { id, mut rejection } = problem;
         let is_rejected = |cutoff: usize| {
             let mut settings = desired.clone();
-            let options = ReadOptions { prune, cutoff: Some(cutoff) };
+            let options = ReadOptions {
+                prune,
+                cutoff: Some(cutoff),
+            };
             self.read_into(&mut settings, &id, options).is_ok()
                 && self
                     .check(&difference(&self.current, &settings))
-                    .is_err_and(|other| other.id == id && other.rejection.message == rejection.message)
+                    .is_err_and(|other| {
+                        other.id == id && other.rejection.message == rejection.message
+                    })
         };
-        let offsets = self.entries.get(&id).map(document::offsets).unwrap_or_default();
+        let offsets = self
+            .entries
+            .get(&id)
+            .map(document::offsets)
+            .unwrap_or_default();
         let first = offsets.partition_point(|offset| !is_rejected(*offset));
 
         rejection.message = format!("{id}: {}", rejection.message);
-        FileError { offset: offsets.get(first).copied().unwrap_or_else(|| self.offset_of(&id)), rejection }
+        FileError {
+            offset: offsets
+                .get(first)
+                .copied()
+                .unwrap_or_else(|| self.offset_of(&id)),
+            rejection,
+        }
     }
 
     /// Describes what the file omits, but pruning cannot remove.
@@ -210,9 +280,16 @@ impl Planner<'_> {
         let mut missing = Vec::new();
         for (id, setting) in &self.current {
             match (setting, self.entries.get(id)) {
-                (Setting::Tenant(_) | Setting::Pool(_), None) if !built_in.contains_key(id) => missing.push(id.to_string()),
-                (Setting::Pool(pool), Some(node)) if pool.provisioning.is_some() && node.get_ref().get("provisioning").is_none() => {
-                    warnings.push(format!("{id}: provisioning cannot be removed; set max_nodes = 0 to end it"));
+                (Setting::Tenant(_) | Setting::Pool(_), None) if !built_in.contains_key(id) => {
+                    missing.push(id.to_string())
+                }
+                (Setting::Pool(pool), Some(node))
+                    if pool.provisioning.is_some()
+                        && node.get_ref().get("provisioning").is_none() =>
+                {
+                    warnings.push(format!(
+                        "{id}: provisioning cannot be removed; set max_nodes = 0 to end it"
+                    ));
                 }
                 _ => {}
             }

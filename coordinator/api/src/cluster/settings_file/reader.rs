@@ -26,12 +26,18 @@ pub struct Reader<'a> {
 }
 
 pub fn error_at<T>(node: &Spanned<T>, rejection: Rejection) -> FileError {
-    FileError { offset: node.span().start, rejection }
+    FileError {
+        offset: node.span().start,
+        rejection,
+    }
 }
 
 fn wrong_type(key: &str, node: &Node<'_>, expected: &str) -> FileError {
     let found = node.get_ref().type_str();
-    error_at(node, Rejection::invalid(format!("{key}: expected {expected}, found {found}")))
+    error_at(
+        node,
+        Rejection::invalid(format!("{key}: expected {expected}, found {found}")),
+    )
 }
 
 /// Parses a single value. Numbers are accepted with or without quotes.
@@ -45,7 +51,9 @@ fn scalar<T>(key: &str, format: &Format<T>, node: &Node<'_>) -> Visited<T> {
         DeValue::Array(_) | DeValue::Table(_) => {
             let mut error = wrong_type(key, node, "a single value");
             if node.get_ref().is_table() {
-                error.rejection = error.rejection.hint("put a key that contains a dot in quotes");
+                error.rejection = error
+                    .rejection
+                    .hint("put a key that contains a dot in quotes");
             }
             return Err(error);
         }
@@ -59,7 +67,10 @@ fn scalar<T>(key: &str, format: &Format<T>, node: &Node<'_>) -> Visited<T> {
 impl<'a> Reader<'a> {
     pub fn new(key: &str, node: &'a Node<'a>, options: ReadOptions) -> Visited<Self> {
         Ok(Self {
-            table: node.get_ref().as_table().ok_or_else(|| wrong_type(key, node, "a table"))?,
+            table: node
+                .get_ref()
+                .as_table()
+                .ok_or_else(|| wrong_type(key, node, "a table"))?,
             offset: node.span().start,
             options,
             visited: BTreeSet::new(),
@@ -70,18 +81,30 @@ impl<'a> Reader<'a> {
     fn visit(&mut self, key: &str) -> Option<&'a Node<'a>> {
         self.visited.insert(key.to_owned());
         let node = self.table.get(key)?;
-        let is_ignored = self.options.cutoff.is_some_and(|cutoff| node.span().start > cutoff);
+        let is_ignored = self
+            .options
+            .cutoff
+            .is_some_and(|cutoff| node.span().start > cutoff);
         (!is_ignored).then_some(node)
     }
 
     pub fn finish(self) -> Visited {
-        let unknown = self.table.keys().filter(|key| !self.visited.contains(&**key.get_ref()));
+        let unknown = self
+            .table
+            .keys()
+            .filter(|key| !self.visited.contains(&**key.get_ref()));
         if let Some(key) = unknown.min_by_key(|key| key.span().start) {
             let rejection = Rejection::invalid(format!("unknown key {:?}", key.get_ref()));
-            return Err(error_at(key, rejection.allowed(Vec::from_iter(self.visited).join(", "))));
+            return Err(error_at(
+                key,
+                rejection.allowed(Vec::from_iter(self.visited).join(", ")),
+            ));
         }
         match self.rejection {
-            Some(rejection) => Err(FileError { offset: self.offset, rejection }),
+            Some(rejection) => Err(FileError {
+                offset: self.offset,
+                rejection,
+            }),
             None => Ok(()),
         }
     }
@@ -95,10 +118,23 @@ impl Visitor for Reader<'_> {
         Ok(())
     }
 
-    fn optional_list<T>(&mut self, key: &str, format: &Format<T>, items: &mut Option<Vec<T>>) -> Visited {
+    fn optional_list<T>(
+        &mut self,
+        key: &str,
+        format: &Format<T>,
+        items: &mut Option<Vec<T>>,
+    ) -> Visited {
         if let Some(node) = self.visit(key) {
-            let nodes = node.get_ref().as_array().ok_or_else(|| wrong_type(key, node, "a list such as [\"a\", \"b\"]"))?;
-            *items = Some(nodes.iter().map(|node| scalar(key, format, node)).collect::<Visited<_>>()?);
+            let nodes = node
+                .get_ref()
+                .as_array()
+                .ok_or_else(|| wrong_type(key, node, "a list such as [\"a\", \"b\"]"))?;
+            *items = Some(
+                nodes
+                    .iter()
+                    .map(|node| scalar(key, format, node))
+                    .collect::<Visited<_>>()?,
+            );
         }
         Ok(())
     }
@@ -110,7 +146,9 @@ impl Visitor for Reader<'_> {
         initial: T,
         visit: impl FnOnce(&mut Self, &mut T) -> Visited,
     ) -> Visited {
-        let Some(node) = self.visit(key) else { return Ok(()) };
+        let Some(node) = self.visit(key) else {
+            return Ok(());
+        };
         let mut nested = Self::new(key, node, self.options)?;
         visit(&mut nested, value.get_or_insert(initial))?;
         nested.finish()

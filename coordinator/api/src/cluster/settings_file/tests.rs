@@ -21,11 +21,24 @@ policy.gpu_memory_caps.bert = "20GiB"
 "#;
 
 fn check(state: &State, text: &str, prune: bool) -> Result<Plan, Rejection> {
-    plan(&Target { state, now_us: state.time_us(), is_cluster: true }, text, prune)
+    plan(
+        &Target {
+            state,
+            now_us: state.time_us(),
+            is_cluster: true,
+        },
+        text,
+        prune,
+    )
 }
 
 fn log(state: &mut State, stamp_us: u64, command: Command) -> Result<(), Rejection> {
-    let entry = Entry { stamp_us, actor: "user:ada@default".to_owned(), idempotency_key: None, command };
+    let entry = Entry {
+        stamp_us,
+        actor: "user:ada@default".to_owned(),
+        idempotency_key: None,
+        command,
+    };
     match state.apply(state.index() + 1, &entry).into_iter().next() {
         Some(Event::Rejected { refusal }) => Err(refusal),
         _ => Ok(()),
@@ -33,7 +46,11 @@ fn log(state: &mut State, stamp_us: u64, command: Command) -> Result<(), Rejecti
 }
 
 fn commit(state: &mut State, changes: Vec<SettingChange>) -> Result<(), Rejection> {
-    log(state, DAY_US, Command::ApplySettings(ApplySettings { changes }))
+    log(
+        state,
+        DAY_US,
+        Command::ApplySettings(ApplySettings { changes }),
+    )
 }
 
 /// Applies a file, checks that a second apply would change nothing, and returns the warnings.
@@ -61,7 +78,11 @@ fn every_key_survives_apply_and_export() {
 
     let original = export(&state_with(TEAMS));
     let mut copy = State::default();
-    apply(&mut copy, &format!("\u{feff}{}", original.replace('\n', "\r\n")), false);
+    apply(
+        &mut copy,
+        &format!("\u{feff}{}", original.replace('\n', "\r\n")),
+        false,
+    );
     assert_eq!(export(&copy), original);
 }
 
@@ -71,7 +92,17 @@ fn amounts_read_back_exactly() {
         for amount in [0, 1, 100, 1_001, 1_536, 90_000, 1 << 30, u64::MAX] {
             assert_eq!((format.parse)(&(format.print)(&amount)), Ok(amount));
         }
-        for text in ["", "-1", "1,5", "1e3", "0x10", "nan", "é", "0.0000001", "99999999999999999999"] {
+        for text in [
+            "",
+            "-1",
+            "1,5",
+            "1e3",
+            "0x10",
+            "nan",
+            "é",
+            "0.0000001",
+            "99999999999999999999",
+        ] {
             assert!((format.parse)(text).is_err(), "{text}");
         }
     }
@@ -92,12 +123,24 @@ fn only_prune_removes_what_the_file_omits() {
     assert_eq!(kept.omitted, check(&state, partial, true).unwrap().changes);
 
     let warnings = apply(&mut state, partial, true);
-    assert!(warnings.concat().contains("tenant b, tenant top"), "{warnings:?}");
+    assert!(
+        warnings.concat().contains("tenant b, tenant top"),
+        "{warnings:?}"
+    );
     let text = export(&state);
-    for removed in ["[[budget]]", "\nlimit", "owns", "tenant = \"b\"", "\"a\", \"b\""] {
+    for removed in [
+        "[[budget]]",
+        "\nlimit",
+        "owns",
+        "tenant = \"b\"",
+        "\"a\", \"b\"",
+    ] {
         assert!(!text.contains(removed), "{removed}");
     }
-    assert!(text.contains("bert"), "a file without [policy] leaves the policy alone");
+    assert!(
+        text.contains("bert"),
+        "a file without [policy] leaves the policy alone"
+    );
 
     apply(&mut state, "[policy]", true);
     assert!(state.policy().gpu_memory_caps_mib.is_empty());
@@ -106,7 +149,11 @@ fn only_prune_removes_what_the_file_omits() {
 #[test]
 fn changes_are_checked_against_the_final_state() {
     let mut state = state_with(TEAMS);
-    apply(&mut state, "quota = [{ tenant = 'b', gpus = 6 }, { tenant = 'a', gpus = 2 }]", false);
+    apply(
+        &mut state,
+        "quota = [{ tenant = 'b', gpus = 6 }, { tenant = 'a', gpus = 2 }]",
+        false,
+    );
 
     let inverted = r#"
         tenant = [{ name = "a", parent = "top" }, { name = "top", parent = "b" }, { name = "b", owns = ["team=x"] }]
@@ -125,30 +172,91 @@ fn errors_have_the_line_of_their_cause() {
         ("|[[tenants]]", 2, "unknown key"),
         ("|[tenant]|name = 'c'", 2, "[[tenant]]"),
         ("[[tenant]]|nmae = 'c'", 2, "unknown key \"nmae\""),
-        ("[[tenant]]|name = 'c'|[[tenant]]|weight = 2", 3, "missing key `name`"),
-        ("[[tenant]]|name = 'c'|[[tenant]]|name = 'c'", 3, "already on line 1"),
-        ("[[tenant]]|name = 'c'|parent = 'x'|weight = 2", 3, "does not exist"),
-        ("[[tenant]]|name = 'c'|parent = 'a'|weight = 0", 4, "out of range"),
+        (
+            "[[tenant]]|name = 'c'|[[tenant]]|weight = 2",
+            3,
+            "missing key `name`",
+        ),
+        (
+            "[[tenant]]|name = 'c'|[[tenant]]|name = 'c'",
+            3,
+            "already on line 1",
+        ),
+        (
+            "[[tenant]]|name = 'c'|parent = 'x'|weight = 2",
+            3,
+            "does not exist",
+        ),
+        (
+            "[[tenant]]|name = 'c'|parent = 'a'|weight = 0",
+            4,
+            "out of range",
+        ),
         ("[[tenant]]|name = 'top'|parent = 'a'", 3, "cycle"),
         ("[[tenant]]|name = 'a'|parent = 'b'", 3, "their parent b"),
         ("[[tenant]]|name = 'b'|owns = ['team=x']", 3, "team=x"),
-        ("[[quota]]|tenant = 'a'|pool = 'x'|gpus = 1", 3, "pool x does not exist"),
-        ("[[quota]]|tenant = 'b'|gpus = 3|limit = 4", 3, "their parent top"),
+        (
+            "[[quota]]|tenant = 'a'|pool = 'x'|gpus = 1",
+            3,
+            "pool x does not exist",
+        ),
+        (
+            "[[quota]]|tenant = 'b'|gpus = 3|limit = 4",
+            3,
+            "their parent top",
+        ),
         ("[[quota]]|tenant = 'top'|gpus = 7", 3, "their parent top"),
-        ("[[quota]]|tenant = 'b'|gpus = 2|limit = 1|lend = 1", 4, "below the quota"),
-        ("[[quota]]|tenant = 'b'|model = 'T4'|gpus = 3", 4, "per-model"),
+        (
+            "[[quota]]|tenant = 'b'|gpus = 2|limit = 1|lend = 1",
+            4,
+            "below the quota",
+        ),
+        (
+            "[[quota]]|tenant = 'b'|model = 'T4'|gpus = 3",
+            4,
+            "per-model",
+        ),
         ("[[quota]]|tenant = 'b'|gpus = -1", 3, "invalid value"),
-        ("[[budget]]|name = 'x'|tenant = 'x'|amount = 1", 3, "does not exist"),
-        ("[[budget]]|name = 'x'|tenant = 'a'|amount = 0", 4, "out of range"),
-        ("[[volume]]|name = 'w'|[volume.paths]|default = '/mnt/v/w'", 4, "overlaps"),
+        (
+            "[[budget]]|name = 'x'|tenant = 'x'|amount = 1",
+            3,
+            "does not exist",
+        ),
+        (
+            "[[budget]]|name = 'x'|tenant = 'a'|amount = 0",
+            4,
+            "out of range",
+        ),
+        (
+            "[[volume]]|name = 'w'|[volume.paths]|default = '/mnt/v/w'",
+            4,
+            "overlaps",
+        ),
         ("[policy]|minimum_run = 30", 2, "invalid value"),
-        ("[policy]|minimum_run = '1m'|currency = 'euro'|tag_mode = 'off'", 3, "currency"),
-        ("[policy.discounts]|'tenant:x' = 5|'tenant:a' = 5", 2, "does not exist"),
-        ("[policy.on_fault]|ecc = 'avoid'|fire = 'avoid'", 3, "unknown fault"),
+        (
+            "[policy]|minimum_run = '1m'|currency = 'euro'|tag_mode = 'off'",
+            3,
+            "currency",
+        ),
+        (
+            "[policy.discounts]|'tenant:x' = 5|'tenant:a' = 5",
+            2,
+            "does not exist",
+        ),
+        (
+            "[policy.on_fault]|ecc = 'avoid'|fire = 'avoid'",
+            3,
+            "unknown fault",
+        ),
         ("[policy.retention]|logs = 0", 2, "too short"),
     ] {
-        let message = check(&state, &text.replace('|', "\n"), false).unwrap_err().message;
-        assert!(message.starts_with(&format!("line {line}: ")) && message.contains(expected), "{text}: {message}");
+        let message = check(&state, &text.replace('|', "\n"), false)
+            .unwrap_err()
+            .message;
+        assert!(
+            message.starts_with(&format!("line {line}: ")) && message.contains(expected),
+            "{text}: {message}"
+        );
     }
 }
 
@@ -166,7 +274,10 @@ fn rejected_or_outdated_entry_changes_nothing() {
     assert_eq!(state.audit_head(), "");
 
     apply(&mut state, "policy.currency = 'EUR'", false);
-    assert_eq!(commit(&mut state, changes).unwrap_err().kind, RejectionKind::Conflict);
+    assert_eq!(
+        commit(&mut state, changes).unwrap_err().kind,
+        RejectionKind::Conflict
+    );
 }
 
 #[test]
@@ -174,11 +285,15 @@ fn capacity_is_a_warning_until_guarantees_hold() {
     let mut state = state_with(
         "[[pool]]\nname = 'p'\nprovisioning = { on = 'slurm', max_nodes = 1, gpus = 8, gpu_model = 'T4', gpu_memory = '16G' }",
     );
-    let quota = |gpus: u32| format!("quota = [{{ tenant = 'default', pool = 'p', gpus = {gpus} }}]");
+    let quota =
+        |gpus: u32| format!("quota = [{{ tenant = 'default', pool = 'p', gpus = {gpus} }}]");
 
     assert_eq!(apply(&mut state, &quota(9), false).len(), 1);
     assert!(apply(&mut state, &quota(8), false).is_empty());
-    assert_eq!(check(&state, &quota(9), false).unwrap_err().kind, RejectionKind::Refused);
+    assert_eq!(
+        check(&state, &quota(9), false).unwrap_err().kind,
+        RejectionKind::Refused
+    );
 }
 
 #[test]

@@ -5,7 +5,8 @@ use coordinator_services::time_zone;
 use jiff::Timestamp;
 use platform_spec::provisioning::HostKind;
 use platform_spec::{
-    DeploymentAccess, Exception, FaultResponse, InvalidValue, PoolName, PoolOrder, Role, SharedCost, TagMode, TenantName, UserName, Zone,
+    DeploymentAccess, Exception, FaultResponse, InvalidValue, PoolName, PoolOrder, Role,
+    SharedCost, TagMode, TenantName, UserName, Zone,
 };
 use std::fmt::Write;
 
@@ -18,11 +19,19 @@ pub struct Format<T> {
 
 impl<T> Format<T> {
     const fn quoted(parse: fn(&str) -> Result<T, InvalidValue>, print: fn(&T) -> String) -> Self {
-        Self { parse, print, is_quoted: true }
+        Self {
+            parse,
+            print,
+            is_quoted: true,
+        }
     }
 
     const fn bare(parse: fn(&str) -> Result<T, InvalidValue>, print: fn(&T) -> String) -> Self {
-        Self { parse, print, is_quoted: false }
+        Self {
+            parse,
+            print,
+            is_quoted: false,
+        }
     }
 
     pub fn to_toml(&self, value: &T) -> String {
@@ -32,25 +41,56 @@ impl<T> Format<T> {
 }
 
 const MIB: u128 = 1 << 20;
-const SIZE_UNITS: [(&str, u128); 5] = [("T", 1 << 40), ("G", 1 << 30), ("M", MIB), ("K", 1 << 10), ("B", 1)];
-const DURATION_UNITS: [(&str, u128); 6] =
-    [("w", 604_800_000), ("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+const SIZE_UNITS: [(&str, u128); 5] = [
+    ("T", 1 << 40),
+    ("G", 1 << 30),
+    ("M", MIB),
+    ("K", 1 << 10),
+    ("B", 1),
+];
+const DURATION_UNITS: [(&str, u128); 6] = [
+    ("w", 604_800_000),
+    ("d", 86_400_000),
+    ("h", 3_600_000),
+    ("m", 60_000),
+    ("s", 1_000),
+    ("ms", 1),
+];
 
 pub const TEXT: Format<String> = Format::quoted(|text| Ok(text.to_owned()), String::clone);
-pub const TENANT: Format<TenantName> = Format::quoted(|text| Ok(TenantName::new(text)?), ToString::to_string);
-pub const POOL: Format<PoolName> = Format::quoted(|text| Ok(PoolName::new(text)?), ToString::to_string);
-pub const USER: Format<UserName> = Format::quoted(|text| Ok(UserName::new(text)?), ToString::to_string);
-pub const ACCESS: Format<DeploymentAccess> = Format::quoted(DeploymentAccess::parse, ToString::to_string);
+pub const TENANT: Format<TenantName> =
+    Format::quoted(|text| Ok(TenantName::new(text)?), ToString::to_string);
+pub const POOL: Format<PoolName> =
+    Format::quoted(|text| Ok(PoolName::new(text)?), ToString::to_string);
+pub const USER: Format<UserName> =
+    Format::quoted(|text| Ok(UserName::new(text)?), ToString::to_string);
+pub const ACCESS: Format<DeploymentAccess> =
+    Format::quoted(DeploymentAccess::parse, ToString::to_string);
 pub const ZONE: Format<Zone> = Format::quoted(time_zone::look_up, |zone| zone.label().to_owned());
-pub const TAG: Format<(String, String)> = Format::quoted(parse_tag, |(key, value)| format!("{key}={value}"));
+pub const TAG: Format<(String, String)> =
+    Format::quoted(parse_tag, |(key, value)| format!("{key}={value}"));
 pub const TIME: Format<u64> = Format::quoted(parse_time_us, |us| time_text(*us));
 
-pub const FLAG: Format<bool> = Format::bare(|text| or_invalid(text.parse().ok(), text, "true, false"), ToString::to_string);
-pub const COUNT: Format<u32> =
-    Format::bare(|text| or_invalid(text.parse().ok(), text, "a whole number, 0 or more"), ToString::to_string);
-pub const INTEGER: Format<i32> = Format::bare(|text| or_invalid(text.parse().ok(), text, "a whole number"), ToString::to_string);
+pub const FLAG: Format<bool> = Format::bare(
+    |text| or_invalid(text.parse().ok(), text, "true, false"),
+    ToString::to_string,
+);
+pub const COUNT: Format<u32> = Format::bare(
+    |text| or_invalid(text.parse().ok(), text, "a whole number, 0 or more"),
+    ToString::to_string,
+);
+pub const INTEGER: Format<i32> = Format::bare(
+    |text| or_invalid(text.parse().ok(), text, "a whole number"),
+    ToString::to_string,
+);
 pub const RATIO: Format<f64> = Format::bare(
-    |text| or_invalid(text.parse().ok().filter(|ratio: &f64| ratio.is_finite()), text, "0 to 1"),
+    |text| {
+        or_invalid(
+            text.parse().ok().filter(|ratio: &f64| ratio.is_finite()),
+            text,
+            "0 to 1",
+        )
+    },
     ToString::to_string,
 );
 /// GPUs or CPUs, stored in thousandths.
@@ -59,35 +99,73 @@ pub const MILLI: Format<u64> = Format::bare(
     |milli| decimal_text(*milli, 3),
 );
 pub const MONEY: Format<u64> = Format::bare(
-    |text| or_invalid(decimal(text, 6), text, "0, 2.50, 5000, with up to 6 decimals"),
+    |text| {
+        or_invalid(
+            decimal(text, 6),
+            text,
+            "0, 2.50, 5000, with up to 6 decimals",
+        )
+    },
     |micro| decimal_text(*micro, 6),
 );
 
-pub const BYTES: Format<u64> = Format::quoted(|text| parse_size(text, 1), |bytes| size_text((*bytes).into()));
+pub const BYTES: Format<u64> = Format::quoted(
+    |text| parse_size(text, 1),
+    |bytes| size_text((*bytes).into()),
+);
 /// Stored in MiB.
-pub const MEMORY: Format<u64> = Format::quoted(|text| parse_size(text, MIB), |mib| size_text(u128::from(*mib) * MIB));
+pub const MEMORY: Format<u64> = Format::quoted(
+    |text| parse_size(text, MIB),
+    |mib| size_text(u128::from(*mib) * MIB),
+);
 pub const DURATION: Format<u64> = Format::quoted(parse_duration_ms, |ms| duration_text(*ms));
 pub const DURATION_OR_OFF: Format<Option<u64>> = Format::quoted(
-    |text| if text == "off" { Ok(None) } else { parse_duration_ms(text).map(Some) },
+    |text| {
+        if text == "off" {
+            Ok(None)
+        } else {
+            parse_duration_ms(text).map(Some)
+        }
+    },
     |ms| ms.map_or_else(|| "off".to_owned(), duration_text),
 );
 
 /// The format of an enum, from its variants and the function that names them.
 macro_rules! choice {
     ($variants:expr, $name:expr) => {
-        Format::quoted(|text| parse_choice(text, &$variants, $name), |value| $name(*value).to_owned())
+        Format::quoted(
+            |text| parse_choice(text, &$variants, $name),
+            |value| $name(*value).to_owned(),
+        )
     };
 }
 
-pub const ORDER: Format<PoolOrder> = choice!(PoolOrder::ALL.map(|(order, _)| order), PoolOrder::as_str);
+pub const ORDER: Format<PoolOrder> =
+    choice!(PoolOrder::ALL.map(|(order, _)| order), PoolOrder::as_str);
 pub const HOST: Format<HostKind> = choice!(HostKind::ALL, HostKind::as_str);
 pub const EXCEPTION: Format<Exception> = choice!(Exception::ALL, Exception::as_str);
 pub const RESPONSE: Format<FaultResponse> = choice!(FaultResponse::ALL, FaultResponse::as_str);
-pub const ROLE: Format<Role> = choice!([Role::Member, Role::TenantAdmin, Role::PlatformAdmin], Role::as_str);
-pub const TAG_MODE: Format<TagMode> = choice!([TagMode::Off, TagMode::Warn, TagMode::Enforce], tag_mode_name);
-pub const SHARED_COST: Format<SharedCost> = choice!([SharedCost::Keep, SharedCost::Usage, SharedCost::Even], shared_cost_name);
-pub const PERIOD: Format<BudgetPeriod> =
-    choice!([BudgetPeriod::Week, BudgetPeriod::Month, BudgetPeriod::Quarter, BudgetPeriod::Once], BudgetPeriod::as_str);
+pub const ROLE: Format<Role> = choice!(
+    [Role::Member, Role::TenantAdmin, Role::PlatformAdmin],
+    Role::as_str
+);
+pub const TAG_MODE: Format<TagMode> = choice!(
+    [TagMode::Off, TagMode::Warn, TagMode::Enforce],
+    tag_mode_name
+);
+pub const SHARED_COST: Format<SharedCost> = choice!(
+    [SharedCost::Keep, SharedCost::Usage, SharedCost::Even],
+    shared_cost_name
+);
+pub const PERIOD: Format<BudgetPeriod> = choice!(
+    [
+        BudgetPeriod::Week,
+        BudgetPeriod::Month,
+        BudgetPeriod::Quarter,
+        BudgetPeriod::Once
+    ],
+    BudgetPeriod::as_str
+);
 
 fn tag_mode_name(mode: TagMode) -> &'static str {
     match mode {
@@ -111,7 +189,9 @@ pub fn quote(text: &str) -> String {
     for letter in text.chars() {
         match letter {
             '"' | '\\' => quoted.extend(['\\', letter]),
-            _ if letter.is_control() => write!(quoted, "\\u{:04X}", u32::from(letter)).expect("a string accepts any text"),
+            _ if letter.is_control() => {
+                write!(quoted, "\\u{:04X}", u32::from(letter)).expect("a string accepts any text")
+            }
             _ => quoted.push(letter),
         }
     }
@@ -122,9 +202,20 @@ fn or_invalid<T>(value: Option<T>, text: &str, allowed: &str) -> Result<T, Inval
     value.ok_or_else(|| InvalidValue::new(format!("invalid value {text:?}")).allowed(allowed))
 }
 
-fn parse_choice<T: Copy>(text: &str, variants: &[T], name: fn(T) -> &'static str) -> Result<T, InvalidValue> {
+fn parse_choice<T: Copy>(
+    text: &str,
+    variants: &[T],
+    name: fn(T) -> &'static str,
+) -> Result<T, InvalidValue> {
     let names: Vec<&str> = variants.iter().copied().map(name).collect();
-    or_invalid(variants.iter().copied().find(|variant| name(*variant) == text), text, &names.join(", "))
+    or_invalid(
+        variants
+            .iter()
+            .copied()
+            .find(|variant| name(*variant) == text),
+        text,
+        &names.join(", "),
+    )
 }
 
 fn parse_tag(text: &str) -> Result<(String, String), InvalidValue> {
@@ -135,11 +226,17 @@ fn parse_tag(text: &str) -> Result<(String, String), InvalidValue> {
 fn parse_time_us(text: &str) -> Result<u64, InvalidValue> {
     let time = text.parse::<Timestamp>().ok();
     let us = time.and_then(|time| u64::try_from(time.as_microsecond()).ok());
-    or_invalid(us, text, "a time with its offset, such as 2030-01-01T00:00+01:00")
+    or_invalid(
+        us,
+        text,
+        "a time with its offset, such as 2030-01-01T00:00+01:00",
+    )
 }
 
 fn time_text(us: u64) -> String {
-    let time = i64::try_from(us).ok().and_then(|us| Timestamp::from_microsecond(us).ok());
+    let time = i64::try_from(us)
+        .ok()
+        .and_then(|us| Timestamp::from_microsecond(us).ok());
     time.unwrap_or(Timestamp::MAX).to_string()
 }
 
@@ -174,7 +271,9 @@ fn quantity(text: &str, units: &[(&str, u128)]) -> Option<u128> {
         let (number, tail) = rest.split_at(rest.find(char::is_alphabetic)?);
         rest = tail.trim_start_matches(char::is_alphabetic);
         let unit = &tail[..tail.len() - rest.len()];
-        let (_, factor) = units.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit))?;
+        let (_, factor) = units
+            .iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case(unit))?;
         total_milli = total_milli.checked_add(factor.checked_mul(decimal(number.trim(), 3)?)?)?;
         if rest.is_empty() {
             return Some(total_milli / 1000);
@@ -184,7 +283,10 @@ fn quantity(text: &str, units: &[(&str, u128)]) -> Option<u128> {
 
 /// Uses the largest unit that divides the amount.
 fn quantity_text(amount: u128, units: &[(&str, u128)]) -> String {
-    match units.iter().find(|(_, factor)| amount > 0 && amount.is_multiple_of(*factor)) {
+    match units
+        .iter()
+        .find(|(_, factor)| amount > 0 && amount.is_multiple_of(*factor))
+    {
         Some((name, factor)) => format!("{}{name}", amount / factor),
         None => amount.to_string(),
     }
@@ -192,7 +294,11 @@ fn quantity_text(amount: u128, units: &[(&str, u128)]) -> String {
 
 fn parse_duration_ms(text: &str) -> Result<u64, InvalidValue> {
     let ms = quantity(text, &DURATION_UNITS).and_then(|ms| u64::try_from(ms).ok());
-    or_invalid(ms, text, "a duration such as \"30s\", \"90m\", \"1h30m\" or \"7d\"")
+    or_invalid(
+        ms,
+        text,
+        "a duration such as \"30s\", \"90m\", \"1h30m\" or \"7d\"",
+    )
 }
 
 fn duration_text(ms: u64) -> String {
@@ -204,7 +310,9 @@ fn parse_size(text: &str, unit_bytes: u128) -> Result<u64, InvalidValue> {
     // `G`, `GB` and `GiB` are the same, as on the command line.
     let upper = text.trim().to_ascii_uppercase();
     let short = upper.strip_suffix("IB").or_else(|| upper.strip_suffix('B'));
-    let short = short.filter(|short| short.ends_with(char::is_alphabetic)).unwrap_or(&upper);
+    let short = short
+        .filter(|short| short.ends_with(char::is_alphabetic))
+        .unwrap_or(&upper);
 
     let bytes = quantity(short, &SIZE_UNITS).filter(|bytes| *bytes == 0 || *bytes >= unit_bytes);
     let size = bytes.and_then(|bytes| u64::try_from(bytes / unit_bytes).ok());

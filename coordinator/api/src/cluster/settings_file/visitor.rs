@@ -18,7 +18,12 @@ pub type Visited<T = ()> = Result<T, FileError>;
 pub trait Visitor: Sized {
     fn optional<T>(&mut self, key: &str, format: &Format<T>, value: &mut Option<T>) -> Visited;
 
-    fn optional_list<T>(&mut self, key: &str, format: &Format<T>, items: &mut Option<Vec<T>>) -> Visited;
+    fn optional_list<T>(
+        &mut self,
+        key: &str,
+        format: &Format<T>,
+        items: &mut Option<Vec<T>>,
+    ) -> Visited;
 
     /// Visits a nested table. The reader starts from `initial` if the file has the table and `value` is `None`.
     fn optional_table<T>(
@@ -74,6 +79,10 @@ pub trait Visitor: Sized {
 
     /// Visits a nested table of names and values.
     fn map<T>(&mut self, key: &str, format: &Format<T>, map: &mut BTreeMap<String, T>) -> Visited {
-        self.table(key, |table| table.entries(&TEXT, map, |table, name, value| table.optional(name, format, value)))
+        self.table(key, |table| {
+            table.entries(&TEXT, map, |table, name, value| {
+                table.optional(name, format, value)
+            })
+        })
     }
 }

@@ -24,7 +24,11 @@ pub fn export(settings: &Settings) -> String {
 
         let kind = id.kind();
         let is_policy = *id == SettingId::Policy;
-        text += &if is_policy { format!("\n[{kind}]\n") } else { format!("\n[[{kind}]]\n") };
+        text += &if is_policy {
+            format!("\n[{kind}]\n")
+        } else {
+            format!("\n[[{kind}]]\n")
+        };
         // Some tables of the policy have entries by default, so an empty table differs from an omitted one.
         writer.render(kind, is_policy, &mut text);
     }
@@ -39,11 +43,13 @@ pub fn describe(change: &SettingChange) -> SettingDifference {
         }
         writer.flatten()
     });
-    let keys = BTreeSet::from_iter(before.keys().chain(after.keys())).into_iter().map(|key| KeyDifference {
-        key: key.clone(),
-        before: before.get(key).cloned(),
-        after: after.get(key).cloned(),
-    });
+    let keys = BTreeSet::from_iter(before.keys().chain(after.keys()))
+        .into_iter()
+        .map(|key| KeyDifference {
+            key: key.clone(),
+            before: before.get(key).cloned(),
+            after: after.get(key).cloned(),
+        });
 
     SettingDifference {
         entry: change.id.to_string(),
@@ -57,7 +63,10 @@ pub fn describe(change: &SettingChange) -> SettingDifference {
 }
 
 fn toml_key(key: &str) -> String {
-    let is_bare = !key.is_empty() && key.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    let is_bare = !key.is_empty()
+        && key
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     if is_bare { key.to_owned() } else { quote(key) }
 }
 
@@ -82,7 +91,12 @@ impl Writer {
     fn flatten(self) -> BTreeMap<String, String> {
         let mut values = BTreeMap::from_iter(self.values);
         for (name, table) in self.tables {
-            values.extend(table.flatten().into_iter().map(|(key, value)| (format!("{name}.{key}"), value)));
+            values.extend(
+                table
+                    .flatten()
+                    .into_iter()
+                    .map(|(key, value)| (format!("{name}.{key}"), value)),
+            );
         }
         values
     }
@@ -96,10 +110,16 @@ impl Visitor for Writer {
         Ok(())
     }
 
-    fn optional_list<T>(&mut self, key: &str, format: &Format<T>, items: &mut Option<Vec<T>>) -> Visited {
+    fn optional_list<T>(
+        &mut self,
+        key: &str,
+        format: &Format<T>,
+        items: &mut Option<Vec<T>>,
+    ) -> Visited {
         if let Some(items) = items {
             let items: Vec<String> = items.iter().map(|item| format.to_toml(item)).collect();
-            self.values.push((toml_key(key), format!("[{}]", items.join(", "))));
+            self.values
+                .push((toml_key(key), format!("[{}]", items.join(", "))));
         }
         Ok(())
     }

@@ -137,7 +137,14 @@ pub fn array_view(state: &State, identity: &Identity, array: &Array, now_us: u64
     } else {
         "held"
     };
-    let (spec, hidden_environment) = first
+    // An update does not change the runs that have ended.
+    let first_live = state
+        .live()
+        .range(array.runs())
+        .next()
+        .and_then(|id| state.runs().get(id));
+    let (spec, hidden_environment) = first_live
+        .or(first)
         .map(|run| redacted_spec(identity, run))
         .unwrap_or_default();
     ArrayView {

@@ -12,7 +12,7 @@ use coordinator_core::runs::{
 };
 use coordinator_core::state::State;
 use coordinator_scheduler::explain::{missing_nodes, waiting_for_data, waiting_for_host};
-use platform_proto::http::{AttemptView, GrantView, MemberView, RunSpec, RunView};
+use platform_proto::http::{AttemptView, GrantView, MemberView, RunHoldView, RunSpec, RunView};
 use platform_spec::{LedgerRow, RankPhase, TenantName, WorkloadSpec};
 
 /// Builds a run's HTTP view. Devices still in use are charged up to `now_us`.
@@ -64,10 +64,33 @@ pub fn run_view(state: &State, identity: &Identity, run: &Run, now_us: u64) -> R
         simulated: rows.iter().any(|row| row.simulated),
         idle: idle::idle_view(state, run, now_us),
         justification: run.justification.as_deref().cloned(),
+        hold: run.hold.as_ref().map(|hold| RunHoldView {
+            by: hold.by.to_string(),
+            reason: hold.reason.clone(),
+            at_us: hold.at_us,
+            release_role: hold.release_role.as_str().to_owned(),
+        }),
         unsent: Vec::new(),
         added_tags: Default::default(),
+        counted_gpu_milli: counted_gpu_milli(run),
+        warnings: run.warnings.clone(),
         note: None,
     }
+}
+
+fn counted_gpu_milli(run: &Run) -> Option<u64> {
+    let requested_milli = u64::from(run.spec.gpu_share_milli?) * u64::from(run.spec.nodes);
+    let counted_milli = match run
+        .last_attempt()
+        .filter(|_| !matches!(run.phase, RunPhase::Queued | RunPhase::Held))
+    {
+        Some(attempt) => {
+            let grants = attempt.members.iter().flat_map(|rank| &rank.devices);
+            grants.map(|grant| u64::from(grant.share_milli)).sum()
+        }
+        None => run.spec.gpu_milli(),
+    };
+    (counted_milli > requested_milli).then_some(counted_milli)
 }
 
 /// Like [`run_view`], with what only the leader knows: the progress of a prefetch, and a missing or failing provisioner.
@@ -122,7 +145,9 @@ fn attempt_state(attempt: &Attempt) -> &'static str {
 
 /// Describes why a run is waiting, what its node is preparing, or how it ended.
 pub fn run_detail(state: &State, run: &Run, now_us: u64) -> Option<String> {
+    let hold = run.hold.as_ref().map(|hold| hold.describe());
     match &run.phase {
+        RunPhase::Held if hold.is_some() => hold,
         RunPhase::Queued if run.prefetch.is_some() => waiting_for_data(state, run)
             .map(|wait| wait.summary)
             .or_else(|| explain_missing_nodes(state, run)),
@@ -154,7 +179,8 @@ pub fn run_detail(state: &State, run: &Run, now_us: u64) -> Option<String> {
                 members.iter().find_map(|rank| rank.detail.clone())
             })
             .or_else(|| idle::idle_warning(state, run, now_us))
-            .or_else(|| run.stall_notice()),
+            .or_else(|| run.stall_notice())
+            .or_else(|| hold.map(|hold| format!("further attempts are {hold}"))),
         RunPhase::Ended { outcome, .. } => match (outcome, &run.cancelled) {
             (RunOutcome::Cancelled, Some(cancelled)) => Some(match &cancelled.reason {
                 Some(reason) if run.was_stopped_early() => format!("stopped early: {reason}"),
@@ -201,7 +227,7 @@ fn end_kind(attempt: &Attempt, end: &RankEnd) -> String {
             StopReason::MemberFailed => "member-failed",
             StopReason::Idle => "idle",
             StopReason::Stalled => "stalled",
-            StopReason::Evicted => "evicted",
+            StopReason::Evicted | StopReason::Reserved { .. } => "evicted",
             StopReason::Quarantined { .. } => "quarantined",
             StopReason::Preempted { .. }
             | StopReason::Reclaimed { .. }
@@ -272,7 +298,7 @@ pub fn is_simulated(state: &State, spec: &WorkloadSpec) -> bool {
     spec.gpu_milli() > 0 && devices_for(state, spec).any(|device| device.simulated)
 }
 
-/// The hourly price of all of a run's GPUs.
+/// The hourly price of all of a run's GPUs, CPUs and memory.
 pub struct HourlyPrice {
     /// Price on the most expensive suitable device, in millionths of the currency.
     pub micro: u64,
@@ -290,13 +316,18 @@ pub fn price_per_hour(state: &State, tenant: &TenantName, spec: &WorkloadSpec) -
                 && demand.memory_on(device.memory_mib)
                     <= demand.allocatable_memory(device.memory_mib)
         })
-        .map(|device| state.policy().charged_price_micro(&device.model, discount))
-        .fold((u64::MAX, 0), |(min_price, max_price), price| {
+        .map(|device| {
+            let price = state.policy().charged_price_micro(&device.model, discount);
+            u128::from(price) * u128::from(demand.share_on(device.memory_mib))
+        })
+        .fold((u128::MAX, 0), |(min_price, max_price), price| {
             (price.min(min_price), price.max(max_price))
         });
-    let exact = u128::from(max_price) * u128::from(spec.gpu_milli()) / 1000;
+
+    let of_gpus = max_price * u128::from(demand.devices) * u128::from(spec.nodes) / 1000;
+    let exact = of_gpus + state.host_cost_per_hour_micro(spec, discount);
     HourlyPrice {
         micro: u64::try_from(exact).unwrap_or(u64::MAX),
-        is_upper_bound: min_price < max_price && exact > 0,
+        is_upper_bound: min_price < max_price && of_gpus > 0,
     }
 }

@@ -480,3 +480,31 @@ fn staged_version_gives_back_the_room_that_production_needs() {
     assert_eq!(weights(&world), [(1, 100)]);
     assert_eq!(health(&world), Health::Healthy);
 }
+
+#[test]
+fn replicas_leave_a_reserved_node_without_losing_capacity() {
+    const MINUTE_US: u64 = 60_000_000;
+    for notice_us in [0, 60 * MINUTE_US] {
+        let mut world = serving(4, 2, 2);
+        let from_us = world.now_us + notice_us;
+        let request = coordinator_core::reservations::NewReservation {
+            name: "bios".to_owned(),
+            from_us: Some(from_us),
+            until_us: from_us + 600 * MINUTE_US,
+            nodes: [node_name("node-1")].into(),
+            ..Default::default()
+        };
+        world.accept(Command::CreateReservation(commands::CreateReservation(
+            Box::new(request),
+        )));
+        let replicas_there =
+            |world: &World| world.state.nodes()[&node_name("node-1")].members.len();
+        assert_eq!(replicas_there(&world), 1);
+
+        world.now_us += notice_us.saturating_sub(10 * MINUTE_US);
+        world.apply(Command::Tick);
+        assert_eq!(world.state.ready_replicas(release(&world, 1)), 2);
+        assert_eq!(settle(&mut world), 2);
+        assert_eq!(replicas_there(&world), 0);
+    }
+}

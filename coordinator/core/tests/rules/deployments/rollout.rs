@@ -44,6 +44,7 @@ pub fn request(version: u64) -> DeployRequest {
         cors_origins: Vec::new(),
         unhealthy_timeout_ms: None,
         max_body_bytes: None,
+        spender: None,
         access: None,
         overrides: ServingOverrides::default(),
         reason: None,

@@ -259,7 +259,8 @@ impl SharingSavings {
             return;
         }
         let rows = run_ledger_rows(run, now_us).into_iter();
-        let rows = rows.filter(|row| state.provisioned_pool_of(&row.node).is_none());
+        let rows = rows
+            .filter(|row| row.device.is_some() && state.provisioned_pool_of(&row.node).is_none());
         for row in rows.filter_map(|row| row.clipped(range.start, range.end)) {
             let rest_milli = WHOLE_DEVICE_MILLI.saturating_sub(row.share_milli);
             let left = gpu_milli_us(rest_milli, row.start_us, row.end_us);

@@ -26,6 +26,29 @@ fn demo_does_not_overwrite_a_login_in_its_data_folder() {
     assert!(!home.join("sample").exists());
 }
 
+fn assert_settings_move_to_an_empty_platform(demo: &Platform) {
+    let export = |platform: &Platform| platform.cli(&["settings", "export"]).expect(0).to_owned();
+    let empty = Platform::start();
+    let file = empty.folder().join("settings.toml");
+    let apply = ["settings", "apply", file.to_str().unwrap(), "--json"];
+    let settings = export(demo);
+
+    std::fs::write(&file, &settings).unwrap();
+    assert_eq!(empty.cli(&apply).json()["applied"], true);
+    assert_eq!(empty.cli(&apply).json()["applied"], false);
+
+    std::fs::write(&file, "[[tenant]]\nname = 'new'\nparent = 'nobody'").unwrap();
+    assert!(empty.cli(&apply).stderr.contains("line 3"));
+    std::fs::write(&file, "[policy]").unwrap();
+    assert!(
+        empty
+            .cli(&[&apply[..], &["--prune"]].concat())
+            .stderr
+            .contains("--yes")
+    );
+    assert_eq!(export(&empty), settings);
+}
+
 #[test]
 fn demo_fills_only_an_empty_platform_and_survives_a_restart() {
     let mut platform = Platform::start();
@@ -70,6 +93,8 @@ fn demo_fills_only_an_empty_platform_and_survives_a_restart() {
         }
     }
     assert!(compared > 15);
+
+    assert_settings_move_to_an_empty_platform(&platform);
 
     let remove = ["demo", "--remove", "--yes"];
     assert!(

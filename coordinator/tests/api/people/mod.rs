@@ -1,0 +1,4 @@
+//! People in several tenants, and auditors.
+
+mod auditors;
+mod memberships;

@@ -1,0 +1,5 @@
+//! Advance reservations, with every plan checked and applied.
+
+mod cluster;
+mod generated;
+mod scenarios;
