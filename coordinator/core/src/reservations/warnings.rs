@@ -7,7 +7,7 @@ use crate::runs::Run;
 use crate::state::State;
 use coordinator_admission::gpus;
 use coordinator_admission::quotas::{self, QuotaDimension, QuotaStatus};
-use platform_spec::{NodeName, PoolName, TenantName, WHOLE_DEVICE_MILLI};
+use platform_spec::{NodeName, PoolName, RankKey, TenantName, WHOLE_DEVICE_MILLI};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl State {
@@ -31,7 +31,9 @@ impl State {
         {
             warnings.push("at this short notice, replicas may stay past the start until their replacements are ready".to_owned());
         }
-        replicas.retain(|run| !self.has_room_outside(reservation, run));
+
+        let mut filled = BTreeMap::new();
+        replicas.retain(|run| self.take_room_outside(reservation, run, &mut filled).is_none());
         if !replicas.is_empty() {
             warnings.push(format!(
                 "there is now no free room elsewhere for replica {}; a replica that is not replaced in time is stopped",
@@ -182,7 +184,7 @@ impl State {
         let affected = listed(affected.map(|tenant| &tenant.name));
         (!affected.is_empty()).then(|| {
             format!(
-                "the reservation cuts into the guaranteed quotas of {affected} {dimension}: together they lack up to {} GPUs while it lasts",
+                "the reservation cuts into the guaranteed quotas of {affected} {dimension}: while it lasts, up to {} of the guaranteed GPUs cannot be provided",
                 gpus(shortfall_milli)
             )
         })
@@ -253,27 +255,41 @@ impl State {
             }
         };
         Some(format!(
-            "the {} reserved GPUs {dimension} exceed {obstacle}",
-            gpus(reserved_milli)
+            "the GPUs reserved {dimension} exceed {obstacle}"
         ))
     }
 
-    fn has_room_outside(&self, reservation: &AdvanceReservation, run: &Run) -> bool {
-        let Some(pool) = run.last_pool() else {
-            return false;
-        };
+    /// Finds free room for a replica outside the reservation. `filled` has the nodes that earlier replicas have taken.
+    fn take_room_outside(&self, reservation: &AdvanceReservation, run: &Run, filled: &mut BTreeMap<NodeName, Node>) -> Option<()> {
+        let pool = run.last_pool()?;
         let demand = self.demand_in(pool, &run.spec);
-
-        self.nodes_with_idle(pool, demand.gpu_milli())
+        let part_outside = |node: &Node| {
+            let name = &node.description.name;
+            let node = filled.get(name).unwrap_or(node);
+            let mut node = self.node_as_seen_by(node, run, reservation.from_us)?.into_owned();
+            for (device, grants) in node.description.devices.iter().zip(&mut node.devices) {
+                grants.is_withheld |= reservation.has_device(name, &device.id);
+            }
+            Some(node)
+        };
+        let mut node = self
+            .nodes_with_idle(pool, demand.gpu_milli())
             .filter(|node| node.is_ready() && !reservation.has_entire_node(&node.description.name))
-            .filter_map(|node| self.node_as_seen_by(node, run, reservation.from_us))
-            .any(|node| {
-                let mut node = node.into_owned();
-                for (device, grants) in node.description.devices.iter().zip(&mut node.devices) {
-                    grants.is_withheld |=
-                        reservation.has_device(&node.description.name, &device.id);
-                }
-                fits_now(&node, &demand).is_ok()
-            })
+            .filter_map(part_outside)
+            .find(|node| fits_now(node, &demand).is_ok())?;
+
+        let key = RankKey { run: run.id, attempt: run.next_attempt(), member: 0 };
+        let devices = node.description.devices.iter().zip(&mut node.devices);
+        let free = devices.filter(|(device, grants)| {
+            demand.accepts(&device.model) && grants.fits(demand.grant_on(device.memory_mib), demand.allocatable_memory(device.memory_mib))
+        });
+        for (device, grants) in free.take(demand.devices as usize) {
+            grants.add(key, demand.grant_on(device.memory_mib));
+        }
+        node.cpu_reserved_milli += demand.cpu_milli;
+        node.memory_reserved_mib += demand.memory_mib;
+
+        filled.insert(node.description.name.clone(), node);
+        Some(())
     }
 }

@@ -110,7 +110,7 @@ fn tenant_uses_its_reservation_first_and_is_reclaimed_only_outside_it() {
         .state
         .reservation_side_effects(&world.state.advance_reservations()["bios-1"], world.now_us);
     assert!(
-        warnings[0].contains("quotas of ads") && warnings[0].contains("4 GPUs"),
+        warnings[0].contains("quotas of ads") && warnings[0].contains("up to 4 "),
         "{warnings:?}"
     );
 
