@@ -182,7 +182,7 @@ impl fmt::Display for ExceededLimit {
         let is_per_user = kind == LimitKind::UserGpus;
 
         match &self.owner {
-            LimitOwner::Token(id) => write!(out, "token {id} has a limit of {limit}")?,
+            LimitOwner::Token(id) => write!(out, "{id} has a limit of {limit}")?,
             LimitOwner::Tenant(tenant, pool) => {
                 let each = if is_per_user { " per user" } else { "" };
                 write!(

@@ -252,8 +252,14 @@ impl Queues {
 
     /// Counts the tenant's runs ahead of this one in its first-choice pool. `None` if it is not queued.
     pub fn ahead(&self, run: &Run) -> Option<u64> {
+        self.ahead_among(run, |_| true)
+    }
+
+    /// Like [`Self::ahead`], but only in the queues for which `counts` holds. They must include the run's own.
+    pub(crate) fn ahead_among(&self, run: &Run, counts: impl Fn(&ShapeQueue) -> bool) -> Option<u64> {
         let position = self.position(run.id)?;
-        Some(count_ahead(self.first_pool_queues(run)?.values(), position))
+        let queues = self.first_pool_queues(run)?.values();
+        Some(count_ahead(queues.filter(|queue| counts(queue)), position))
     }
 
     /// Counts the tenant's runs that would be ahead of a new run in its first-choice pool.
@@ -263,6 +269,7 @@ impl Queues {
         (spec, position): (&WorkloadSpec, QueuePosition),
         person: &UserName,
         standings: &[Option<UserStanding>],
+        counts: impl Fn(&ShapeQueue) -> bool,
     ) -> u64 {
         let mut own = ShapeQueue::default();
         own.insert(
@@ -276,7 +283,7 @@ impl Queues {
             .queues(pool, tenant)
             .into_iter()
             .flat_map(BTreeMap::values);
-        count_ahead(others.chain([&own]), position)
+        count_ahead(others.filter(|queue| counts(queue)).chain([&own]), position)
     }
 }
 

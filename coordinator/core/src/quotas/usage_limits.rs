@@ -2,6 +2,7 @@
 
 use super::index::{LimitedUse, TenantUse, adjust, update_entry};
 use super::rules::MAX_QUOTA_MILLI;
+use crate::queues::ShapeQueue;
 use crate::runs::{Run, RunPhase};
 use crate::state::{ApplyResult, Event, State};
 use coordinator_admission::Rejection;
@@ -118,6 +119,38 @@ impl State {
                 person: None,
             })
         })
+    }
+
+    /// Whether the active run `holder` uses some of an exceeded limit.
+    pub fn counts_towards(&self, holder: &Run, limit: &ExceededLimit) -> bool {
+        let is_in_scope = match &limit.owner {
+            LimitOwner::Token(id) => limited_tokens(&holder.spec).any(|token| token == id),
+            LimitOwner::Tenant(tenant, pool) => holder.last_pool() == Some(pool) && self.is_in_subtree(&holder.tenant, tenant),
+        };
+
+        let usage = Usage::of(&holder.spec);
+        is_in_scope
+            && match limit.excess.kind {
+                LimitKind::UserGpus => usage.user_gpu_milli > 0 && limit.person.as_ref() == Some(holder.person()),
+                LimitKind::TokenGpus => holder.held_milli() > 0,
+                LimitKind::Cpus => usage.cpu_milli > 0,
+                LimitKind::Memory => usage.memory_mib > 0,
+            }
+    }
+
+    /// Counts the tenant's runs that go before a queued run, without those that it passes because they are at a limit.
+    pub fn runs_ahead(&self, run: &Run) -> Option<u64> {
+        self.derived.queues.ahead_among(run, |queue| !self.passes_queue(&run.spec, &run.tenant, queue))
+    }
+
+    /// Whether a usage limit blocks all runs of `queue`, and none blocks `spec`.
+    pub(crate) fn passes_queue(&self, spec: &WorkloadSpec, tenant: &TenantName, queue: &ShapeQueue) -> bool {
+        let is_blocked = |spec: &WorkloadSpec| {
+            let pool = spec.pool.as_ref();
+            pool.is_some_and(|pool| self.exceeded_usage_limit_for(spec, tenant, None, pool).is_some())
+        };
+        let first = queue.first().and_then(|position| self.runs.get(&position.run()));
+        first.is_some_and(|run| is_blocked(&run.spec)) && !is_blocked(spec)
     }
 
     /// Returns the milli-GPUs that the runs of a limited token hold in all pools.

@@ -219,6 +219,20 @@ fn token_limit_spans_pools_within_one_plan() {
 }
 
 #[test]
+fn token_at_its_limit_waits_for_its_own_runs_and_is_ahead_of_nobody() {
+    let mut world = cluster(2, UsageLimits::default());
+    world.accept(create_limited_token("ci", 1));
+    let ci = [(); 3].map(|()| world.submit(spent_by("ana", Some("ci"), gpus(1))));
+    let own = submit_many(&mut world, "ana", 2, &gpus(1));
+    assert_eq!(place(&mut world), [ci[0], own[0]]);
+
+    let state = &world.state;
+    assert_eq!([own[1], ci[2]].map(|run| state.runs_ahead(world.run(run))), [Some(0), Some(1)]);
+    let limit = state.exceeded_usage_limit(world.run(ci[1]), &pool_name("default")).unwrap();
+    assert_eq!([ci[0], own[0]].map(|run| state.counts_towards(world.run(run), &limit)), [true, false]);
+}
+
+#[test]
 fn person_preempts_and_reserves_only_up_to_their_limit() {
     let mut world = cluster(1, per_user(2));
     for node in ["b", "c", "d"] {
