@@ -238,10 +238,7 @@ impl TenantUsage<'_> {
                 weight_milli(self.tenant),
             ),
             Phase::Borrowing => (
-                weighted_usage(
-                    self.used_milli.saturating_sub(self.quota_milli),
-                    self.recent_milli.saturating_sub(self.quota_milli),
-                ),
+                borrowing_score(self.used_milli, self.recent_milli, self.quota_milli),
                 weight_milli(self.tenant),
             ),
         };
@@ -260,4 +257,9 @@ fn weighted_usage(now_milli: u64, recent_milli: u64) -> u64 {
 
 fn weight_milli(tenant: &Tenant) -> u64 {
     u64::from(tenant.weight.max(1)) * 1000
+}
+
+/// Returns a borrower's fair-share score before it is divided by the weight.
+pub fn borrowing_score(used_milli: u64, recent_milli: u64, quota_milli: u64) -> u64 {
+    weighted_usage(used_milli.saturating_sub(quota_milli), recent_milli.saturating_sub(quota_milli))
 }
