@@ -16,7 +16,9 @@ const PATH: &str = "/v1/settings";
 /// `platform settings`.
 #[derive(Debug, Subcommand)]
 pub enum Settings {
-    /// Print tenants, pools, quotas, budgets, volumes and the policy as TOML
+    /// Print the settings as TOML
+    ///
+    /// The output has tenants, pools, quotas, budgets, volumes and the policy, and no secrets.
     #[command(after_help = "\
 Examples:
   platform settings export > settings.toml")]

@@ -250,7 +250,7 @@ fn overcommitted(source: &Source, group: &Group) -> Rejection {
         None => ("the pool".to_owned(), "add nodes first".to_owned()),
     };
     Rejection::refused(format!(
-        "quotas of {} GPUs {} exceed the {} of {holder}",
+        "quotas add up to {} GPUs {}, but {holder} has {}",
         gpus(group.total_milli),
         source.dimension(),
         gpus(group.available_milli)
