@@ -19,7 +19,7 @@ function Entries({ entries }) {
   return html`<${Table} label="Audit entries" columns=${[right("Entry"), "Time", "Actor", "Action", "Subject", "Detail"]}>
     ${entries.map((entry) => html`<tr key=${entry.sequence}>
       <td class="right">${entry.sequence}</td>
-      <td>${exactTime(entry.at_us)}</td>
+      <td class="nowrap">${exactTime(entry.at_us)}</td>
       <td>${entry.actor}</td>
       <td>${entry.action}</td>
       <td>${entry.subject}</td>

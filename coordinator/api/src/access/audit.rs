@@ -110,16 +110,24 @@ pub async fn page(
     app.with_gaps(query.since_us.unwrap_or(0), page).await
 }
 
-/// Withholds the details that may contain code or credentials: the command line of an exec session, and URLs with a
-/// query. Returns the numbers of those that matched their hash, so that a changed entry still fails verification.
+/// Whether an entry's detail may quote a command line, a program's error, or a URL with a credential in its query.
+fn is_sensitive(entry: &AuditEntry) -> bool {
+    let has_query = |text: &str| text.split_once("://").is_some_and(|(_, rest)| rest.contains('?'));
+    // Old details are not JSON, so search for the field's name.
+    match entry.action.as_str() {
+        "run.enter" => true,
+        "release.step" => entry.detail.contains("failure"),
+        "pipeline.decide" => entry.detail.contains("reason"),
+        _ => entry.detail.split('"').any(has_query),
+    }
+}
+
+/// Withholds sensitive details. Returns the numbers of the redacted entries that matched their hash, so that a changed
+/// entry still fails verification.
 fn redact(entries: &mut [AuditEntry]) -> Vec<u64> {
-    let has_query = |text: &str| {
-        text.split_once("://")
-            .is_some_and(|(_, rest)| rest.contains('?'))
-    };
     let mut intact = Vec::new();
     for entry in entries {
-        if entry.action == "run.enter" || entry.detail.split('"').any(has_query) {
+        if is_sensitive(entry) {
             if entry.expected_hash() == entry.hash {
                 intact.push(entry.sequence);
             }
@@ -207,10 +215,11 @@ mod tests {
             ),
             entry(3, "run.submit", r#"{"source":"s3://a/b","name":"why?"}"#),
             entry(4, "run.enter", "private"),
+            entry(5, "release.step", r#"{"failure":"KeyError: private"}"#),
         ];
         entries[3].actor = "user:ben@nlp".to_owned();
 
-        assert_eq!(redact(&mut entries), [1, 2]);
+        assert_eq!(redact(&mut entries), [1, 2, 5]);
         assert!(
             entries
                 .iter()

@@ -44,7 +44,7 @@ pub enum People {
     },
     /// Add a person to a further tenant, or change their role there
     AddTenant(add_tenant::AddTenant),
-    /// Remove a person from the directory, and optionally revoke their access
+    /// Remove a person from the directory, or also revoke their access
     Remove(Remove),
     /// Show and assign onboarding buddies
     Buddy(super::buddy::Buddy),
