@@ -236,6 +236,7 @@ fn low_priority_discount_needs_a_preemptible_run() {
     let mut world = World::with_nodes(&[("a", "4xA100-80G")]);
     let low = |preemptible| WorkloadSpec {
         priority: -50,
+        priority_class: Some("low".to_owned()),
         preemptible,
         ..gpus(1)
     };
