@@ -37,6 +37,8 @@ impl SpecUpdate {
         if self.sets_priority() {
             spec.priority = self.priority.unwrap_or(0);
             spec.priority_class.clone_from(&self.priority_class);
+            // A run from an earlier version lacks this mark.
+            spec.accounting.no_low_priority_discount = !spec.preemptible;
             validation::check_amounts(&spec)?;
             priorities::resolve(context, &mut spec)?;
         }

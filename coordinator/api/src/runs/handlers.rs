@@ -579,7 +579,7 @@ pub async fn explain(
                     _ => waiting.summary,
                 },
                 reasons: waiting.reasons,
-                queue_ahead: state.queues().ahead(run).unwrap_or(0),
+                queue_ahead: state.runs_ahead(run).unwrap_or(0),
                 outlook: estimate,
                 hint: waiting.hint,
             }))

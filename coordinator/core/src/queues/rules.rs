@@ -98,7 +98,7 @@ impl State {
         let standings = self.user_standings(spec, tenant, person);
         self.derived
             .queues
-            .ahead_of_new((&name, tenant), (spec, position), person, &standings)
+            .ahead_of_new((&name, tenant), (spec, position), person, &standings, |queue| !self.passes_queue(spec, tenant, queue))
     }
 }
 

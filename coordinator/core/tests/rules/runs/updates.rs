@@ -113,6 +113,7 @@ fn backfilled_run_is_not_extended_while_the_overtaken_run_waits() {
     }
     let earlier = world.submit_for("ads", for_a_minute());
     world.place_on(earlier, &[("node-1", &[0])]);
+    world.now_us += 1_000_000;
     let large = world.submit_for("nlp", gpus(2));
     let backfilled = world.submit_for("ads", for_a_minute());
     world.place_on(backfilled, &[("node-2", &[0])]);
