@@ -33,6 +33,7 @@ Examples:
   platform reservations create bios --nodes a,b --from 1h --until 3h --dry-run
 
   platform reservations create paper --tenant nlp --gpus 8 --from 2d --until 5d")]
+    #[command(override_usage = "platform reservations create [OPTIONS] NAME --from TIME --until TIME")]
     Create(Box<CreateArgs>),
     /// Cancel a reservation or end it early; its runs continue
     Delete {
