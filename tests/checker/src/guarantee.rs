@@ -173,8 +173,7 @@ impl<'a> Claim<'a> {
 
     /// Whether the holder's tenant keeps all that it is guaranteed without this run.
     fn is_borrower(&self, holder: &Run) -> bool {
-        let held_milli = self.dominant_milli(holder);
-        if held_milli == 0 || !holder.spec.preemptible {
+        if self.dominant_milli(holder) == 0 || !holder.spec.preemptible {
             return holder.spec.preemptible;
         }
 

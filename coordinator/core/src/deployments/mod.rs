@@ -15,8 +15,6 @@ pub(crate) mod token_limits;
 mod types;
 
 pub use health::Availability;
-pub use moves::ReplicaMove;
-pub(crate) use moves::ReplicaMoves;
 pub use replicas::ReplicaSets;
 pub use rules::*;
 pub use types::*;

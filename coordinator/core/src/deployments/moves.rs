@@ -4,32 +4,15 @@
 //! those nodes. A pool has one move at a time, which ends when its run starts or the leader abandons it.
 
 use super::rules::changed;
-use super::types::ReleasePhase;
+use super::types::{ReleasePhase, ReplicaMove};
 use crate::audit::Record;
 use crate::runs::Run;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{ModelName, NodeName, PoolName, Precedence, QUOTAS_LEVEL, RunId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 
 /// How long a deployment is left alone after an abandoned move.
 const BACK_OFF_US: u64 = 600_000_000;
-
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct ReplicaMoves {
-    active: BTreeMap<PoolName, ReplicaMove>,
-    back_off_until_us: BTreeMap<ModelName, u64>,
-}
-
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ReplicaMove {
-    /// The queued run that needs the nodes.
-    pub run: RunId,
-    pub nodes: Vec<NodeName>,
-    /// The replicas that leave, each with its deployment.
-    pub replicas: BTreeMap<RunId, ModelName>,
-    pub since_us: u64,
-}
 
 impl State {
     pub fn replica_move(&self, pool: &PoolName) -> Option<&ReplicaMove> {

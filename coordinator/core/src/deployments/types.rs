@@ -3,7 +3,7 @@
 use coordinator_admission::releases::{Goal, ReleaseSpec, ServiceSpec, replica_memory_mib};
 use platform_spec::services::Health;
 use platform_spec::{
-    DeploymentAccess, ModelName, RunId, TenantName, TokenLimits, UserName, WorkloadSpec, tenant_of,
+    DeploymentAccess, ModelName, NodeName, PoolName, RunId, TenantName, TokenLimits, UserName, WorkloadSpec, tenant_of,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -400,4 +400,21 @@ impl Release {
             canary_percent: self.canary_percent,
         });
     }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ReplicaMoves {
+    pub(super) active: BTreeMap<PoolName, ReplicaMove>,
+    pub(super) back_off_until_us: BTreeMap<ModelName, u64>,
+}
+
+/// Replicas that leave their nodes for a run within its quota.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ReplicaMove {
+    /// The queued run that needs the nodes.
+    pub run: RunId,
+    pub nodes: Vec<NodeName>,
+    /// The replicas that leave, each with its deployment.
+    pub replicas: BTreeMap<RunId, ModelName>,
+    pub since_us: u64,
 }

@@ -739,6 +739,9 @@ proptest! {
         // Once nothing blocks them, all runs terminate (invariant I6). Each round ends all placed runs, so each run
         // needs at most one round, plus one for a retry.
         history.heal();
+        for release in run_changes::release_all(&history.world.state) {
+            history.apply(release);
+        }
         let max_rounds = 2 * history.world.state.runs().len() + 2;
         for _ in 0..max_rounds {
             if history.world.state.live().is_empty() {

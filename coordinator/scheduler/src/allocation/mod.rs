@@ -12,3 +12,4 @@ mod usage_limits;
 pub(crate) use fair_share::{Phase, PlannedUsage, ShareKey};
 pub(crate) use nominations::Nomination;
 pub(crate) use pass::Pass;
+pub(crate) use fair_share::borrowing_score;

@@ -13,6 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum reservations per pool. Each withholds devices from all runs later in the scheduling order.
 pub const MAX_RESERVATIONS: usize = 4;
 
+/// Age bounds after which a borrower no longer waits for others' reservations, which may never start.
+const BOUNDS_UNTIL_STARVED: u64 = 14;
+
 /// Devices reserved for a waiting run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Reservation {
@@ -64,6 +67,8 @@ pub struct Reserver<'a> {
     pub(crate) planned: BTreeMap<NodeName, Vec<Allocation>>,
     /// Number of placements and reservations already recorded in `planned`.
     counted: (usize, usize),
+    /// Searches whose result a borrower could not reserve. They count against the maximum, to bound the cost of a plan.
+    declined: usize,
 }
 
 /// Returns when a blocked run may get a reservation. A time-sharing pool lets other runs overtake a run that was
@@ -85,11 +90,12 @@ impl<'a> Reserver<'a> {
             availability,
             planned: BTreeMap::new(),
             counted: (0, 0),
+            declined: 0,
         }
     }
 
     /// Reserves the nodes on which all ranks can start soonest, given the plan's placements and reservations. Returns
-    /// `None` if too few nodes could ever fit a rank.
+    /// `None` if too few nodes could ever fit a rank, or if a borrower must wait for its turn.
     pub fn reserve(
         &mut self,
         run: &Run,
@@ -98,10 +104,22 @@ impl<'a> Reserver<'a> {
         reserved: &[Reservation],
         is_available: impl Fn(&NodeName) -> bool,
     ) -> Option<Reservation> {
+        // With quotas per GPU model, `guaranteed` can be false for a run within its quota.
+        let is_owner = || demand.only_model.is_some() && self.state.is_within_quota(run, demand, |_, _| 0);
+        let may_drain = guaranteed || is_owner() || self.may_borrower_drain(run, reserved);
+        if !may_drain && reserved.len() + self.declined >= MAX_RESERVATIONS {
+            return None;
+        }
+
         self.record_plan(placed, reserved);
         self.availability.refresh(self.state, demand, self.now_us);
         let chosen = self.soonest(run, demand, is_available)?;
         let (start_us, ..) = *chosen.last()?;
+        if start_us == UNKNOWN_US && !may_drain {
+            self.declined += 1;
+            return None;
+        }
+
         Some(Reservation {
             run: run.id,
             guaranteed,
@@ -113,6 +131,21 @@ impl<'a> Reserver<'a> {
                 .map(|(_, _, name)| self.placement(run, demand, name))
                 .collect(),
         })
+    }
+
+    /// Returns whether a borrower may reserve nodes whose runs have no time limit. Such nodes stay partly idle for an
+    /// unknown time, and a few of them hold all the gaps in which small runs could start. So borrowers take turns.
+    fn may_borrower_drain(&self, run: &Run, reserved: &[Reservation]) -> bool {
+        let Some(pool) = run.spec.pool.as_ref().and_then(|name| self.state.pools().get(name)) else {
+            return true;
+        };
+
+        let waited_ms = self.now_us.saturating_sub(run.waiting_since_us()) / 1000;
+        reserved.iter().all(|other| other.guaranteed || other.start_us.is_some())
+            || waited_ms >= pool.age_bound_ms.saturating_mul(BOUNDS_UNTIL_STARVED)
+            || run.spec.precedence().is_some()
+            // Time slicing makes room for small runs.
+            || self.state.time_sharing_bound(&pool.name).is_some()
     }
 
     /// Records the placements and reservations added since the last call.

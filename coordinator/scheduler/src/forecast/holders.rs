@@ -39,6 +39,11 @@ enum Bottleneck<'a> {
 /// Returns the first few runs that block `run`, and the number omitted.
 pub fn of(state: &State, run: &Run) -> (Vec<BlockingRun>, u64) {
     let pool = run.spec.pool.as_ref();
+    if let Some(limit) = pool.and_then(|pool| state.exceeded_usage_limit(run, pool)) {
+        let holders = state.active_runs().filter(|holder| state.counts_towards(holder, &limit));
+        return earliest(holders.map(|holder| (end_bound(holder), holder.held_milli(), holder)).collect());
+    }
+
     // In a provisioned pool, even a run without GPUs takes a whole node.
     let needs_nodes = pool.is_some_and(|pool| state.provisioning(pool).is_some());
     let Some(pool) = pool.filter(|_| needs_nodes || run.spec.gpu_milli() > 0) else {
@@ -69,7 +74,7 @@ pub fn of(state: &State, run: &Run) -> (Vec<BlockingRun>, u64) {
         (rank.cpu_milli > 0 || rank.memory_mib > 0) && short_of_host.contains(&rank.node)
     };
 
-    let mut holders: Vec<_> = state
+    let holders: Vec<_> = state
         .active_runs()
         .filter(|holder| holder.last_pool() == Some(pool))
         .filter(|holder| match bottleneck {
@@ -95,6 +100,11 @@ pub fn of(state: &State, run: &Run) -> (Vec<BlockingRun>, u64) {
                 .then(|| (end_bound(holder), held_milli, holder))
         })
         .collect();
+    earliest(holders)
+}
+
+/// Lists the runs that end first, given with their milli-GPUs, and counts the others.
+fn earliest(mut holders: Vec<(EndBound, u64, &Run)>) -> (Vec<BlockingRun>, u64) {
     holders.sort_by_key(|&(until, held_milli, holder)| {
         (until, std::cmp::Reverse(held_milli), holder.id)
     });

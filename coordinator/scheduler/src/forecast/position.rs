@@ -13,7 +13,7 @@ use platform_spec::{PoolName, TenantName};
 
 /// Returns the run's queue position, or `None` if it is not queued.
 pub fn of(state: &State, run: &Run) -> Option<Position> {
-    let ahead = state.queues().ahead(run)?;
+    let ahead = state.runs_ahead(run)?;
     let pool = run.spec.pool.as_ref()?;
     let (_, tenants) = state.queues().pools().find(|(name, _)| *name == pool)?;
     let planned = PlannedUsage::new(state, pool);

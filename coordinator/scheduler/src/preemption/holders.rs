@@ -33,6 +33,8 @@ pub(super) struct PreemptionContext<'a> {
     pub(super) fair_share: Option<MaxBorrowed<'a>>,
     /// Number of fair-share searches that found no victims.
     pub(super) failed_searches: usize,
+    /// The blocked run that was submitted first.
+    pub(super) oldest: Option<RunId>,
 }
 
 type NominatedRank<'a> = (&'a Run, &'a RankDemand, &'a RankPlacement);
@@ -62,6 +64,7 @@ impl<'a> PreemptionContext<'a> {
             nominated: BTreeMap::new(),
             fair_share: None,
             failed_searches: 0,
+            oldest: None,
         }
     }
 

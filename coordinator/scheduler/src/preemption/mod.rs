@@ -9,6 +9,7 @@ mod holders;
 mod obstacles;
 mod occupancy;
 mod propose;
+mod restraint;
 mod shortlist;
 mod trials;
 mod victims;

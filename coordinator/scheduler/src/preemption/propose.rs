@@ -64,6 +64,7 @@ pub fn propose<'a>(
     let has_reclaimed = run_round(state, pool, waiting, &mut context, now_us, plan);
     if !has_reclaimed {
         let used = |name: &TenantName| state.used_milli(name, pool);
+        context.oldest = blocked.iter().min().copied();
         context.fair_share = Some(MaxBorrowed::new(state.tenants(), pool, used));
         run_round(state, pool, waiting, &mut context, now_us, plan);
     }

@@ -4,17 +4,22 @@
 //! each victim are checked afterwards, cheapest node first.
 
 use super::occupancy::{NodeRow, Occupancy, Occupant};
+use super::restraint::Restraint;
 use crate::plan::keep_earliest;
 use coordinator_admission::quotas::Surplus;
-use coordinator_core::queues::{AgeBound, LAST_LEVEL, LevelSchedule};
+use coordinator_core::queues::{AgeBound, LAST_LEVEL, LevelSchedule, WaitTime};
+use coordinator_core::runs::Run;
 use coordinator_core::state::State;
 use platform_spec::NodeName;
+
+/// Hours of waiting that protect a victim as much as one hour of unsaved work. Tuned on the Philly trace.
+const WAIT_PER_WORK: u128 = 10;
 
 /// The cost of preempting a run, compared first by [`VictimOrder::tier`] and then by the work that is lost.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Loss {
     pub tier: u32,
-    /// Unsaved work, in milli-GPU-microseconds.
+    /// See [`VictimOrder::cost`].
     pub work: u128,
 }
 
@@ -32,6 +37,18 @@ impl VictimOrder {
     pub fn tier(self, run: &LevelSchedule) -> u32 {
         self.age_bound
             .map_or(0, |bound| LAST_LEVEL - run.level(self.now_us, bound))
+    }
+
+    /// Returns what preempting a run costs, in milli-GPU-microseconds: its unsaved work, plus a part of its wait.
+    /// By work alone, the run that has just started after the longest wait would always be the next victim.
+    pub fn cost(self, run: &Run) -> u128 {
+        let work = run.unsaved_work(self.now_us);
+        if self.age_bound.is_some() {
+            return work;
+        }
+
+        let waited = WaitTime::of(run, run.held_since_us().unwrap_or(self.now_us));
+        work + u128::from(waited.total_us) * u128::from(run.spec.gpu_milli()) / WAIT_PER_WORK
     }
 
     fn reaches_us(self, run: &LevelSchedule, level: u32) -> Option<u64> {
@@ -89,6 +106,7 @@ impl VictimRule {
 pub struct NodeSearch<'a> {
     pub state: &'a State,
     pub order: VictimOrder,
+    pub restraint: Option<Restraint<'a>>,
     /// Preemption rule for each tenant index.
     pub rules: Vec<Option<VictimRule>>,
     /// Milli-GPUs that one rank requests.
@@ -130,6 +148,12 @@ impl NodeSearch<'_> {
             let Some(since_us) = rule.and_then(|rule| rule.since_us(occupant, self.order)) else {
                 continue;
             };
+            if let (Some(VictimRule::FairShare { .. }), Some(restraint)) = (rule, &self.restraint)
+                && let Some(run) = self.state.runs().get(&occupant.run)
+                && !restraint.justifies_loss_of(run)
+            {
+                continue;
+            }
             let placed_us = occupant.progression.placed_us();
             let since_us = since_us.max(placed_us.saturating_add(self.minimum_run_us));
             if since_us <= self.order.now_us {
@@ -173,7 +197,7 @@ impl NodeSearch<'_> {
             tier = tier_of(occupant);
             freed_milli += occupant.local_milli;
             let run = self.state.runs().get(&occupant.run);
-            work = work.min(run.map_or(0, |run| run.unsaved_work(self.order.now_us)));
+            work = work.min(run.map_or(0, |run| self.order.cost(run)));
         }
         Loss { tier, work }
     }

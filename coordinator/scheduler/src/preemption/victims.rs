@@ -2,6 +2,7 @@
 
 use super::amounts::{TenantTotals, holds_model};
 use super::holders::PreemptionContext;
+use super::restraint::Restraint;
 use super::shortlist::{Loss, NodeSearch, VictimOrder, VictimRule};
 use super::trials::{TrialExchange, position};
 use crate::candidates::{make_room, nodes_of, nodes_with_room_soon};
@@ -34,6 +35,7 @@ pub struct VictimSearch<'a> {
     demand: &'a RankDemand,
     context: &'a PreemptionContext<'a>,
     order: VictimOrder,
+    restraint: Option<Restraint<'a>>,
     /// For each tenant that was open to preemption when the search began, which of its runs may be preempted.
     rules: BTreeMap<&'a TenantName, VictimRule>,
     /// Set while the search is repeated to find worse trials of a sweep.
@@ -65,6 +67,7 @@ impl<'a> VictimSearch<'a> {
                 now_us,
             },
             rules: BTreeMap::new(),
+            restraint: None,
             exchange: None,
             freed: context.freed.clone(),
             seeks_fair_share: false,
@@ -75,6 +78,11 @@ impl<'a> VictimSearch<'a> {
     /// Returns the victims in a valid preemption order and the target nodes, or `None` if not all ranks can fit.
     pub fn victims(&mut self) -> Option<(Vec<RunId>, BTreeSet<NodeName>)> {
         self.seeks_fair_share = self.is_below_fair_share();
+        if self.seeks_fair_share {
+            let is_oldest = self.context.oldest == Some(self.run.id);
+            self.restraint = Restraint::of(self.state, self.pool, self.run, is_oldest, self.order.now_us);
+            self.replan_at_us = self.restraint.and_then(|restraint| restraint.overdue_at_us());
+        }
         self.rules = self.rules();
         self.add_host_borrowers();
         if self.rules.is_empty() {
@@ -204,7 +212,10 @@ impl<'a> VictimSearch<'a> {
                 let borrowed_milli = borrowed_milli.unwrap_or(u64::MAX);
                 rules.insert(*tenant, VictimRule::Reclaim { borrowed_milli });
             } else if may_share && self.run.spec.preemptible {
-                let spare = spare();
+                let mut spare = spare();
+                if spare.above_share_milli > Some(0) {
+                    spare.above_share_milli = spare.above_share_milli.min(Some(self.spare_by_score(tenant)));
+                }
                 let max_milli = level
                     .and(passable)
                     .map_or(spare.above_share_milli, |_| spare.borrowed_milli);
@@ -236,6 +247,11 @@ impl<'a> VictimSearch<'a> {
                 .entry(&borrower.tenant)
                 .or_insert(VictimRule::HostResources);
         }
+    }
+
+    fn spare_by_score(&self, borrower: &TenantName) -> u64 {
+        let used = |name: &TenantName| self.used_after(self.pool.into(), name);
+        self.restraint.map_or(u64::MAX, |restraint| restraint.spare_milli(borrower, used))
     }
 
     fn own_rule(&self, level: Option<u32>) -> Option<VictimRule> {
@@ -271,13 +287,14 @@ impl<'a> VictimSearch<'a> {
         let mut search = NodeSearch {
             state: self.state,
             order: self.order,
+            restraint: self.restraint,
             rules: vec![None; occupancy.tenant_count()],
             needed_milli: self.demand.gpu_milli(),
             minimum_run_us: match self.run.spec.precedence() {
                 Some(_) => 0,
                 None => self.state.policy().minimum_run_ms.saturating_mul(1000),
             },
-            replan_at_us: None,
+            replan_at_us: self.replan_at_us,
         };
         for (tenant, rules) in &self.rules {
             if let Some(number) = occupancy.tenant_index(tenant) {
@@ -416,7 +433,7 @@ impl<'a> VictimSearch<'a> {
             } else {
                 of_trial.unwrap_or_else(ordinary)
             },
-            work: run.unsaved_work(self.order.now_us),
+            work: self.order.cost(run),
         };
         (loss, run.id)
     }
@@ -452,6 +469,8 @@ impl<'a> VictimSearch<'a> {
         match reason {
             Some(StopReason::FairShare { .. } | StopReason::TimeSlice { .. }) => {
                 self.context.fair_share.is_some()
+                    && self.restraint.is_none_or(|restraint| restraint.justifies_loss_of(victim))
+                    && victim.held_milli() <= self.spare_by_score(&victim.tenant)
             }
             reason => reason.is_some(),
         }

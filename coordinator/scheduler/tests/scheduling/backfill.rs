@@ -204,6 +204,25 @@ fn borrower_reservation_does_not_block_run_within_quota() {
 }
 
 #[test]
+fn borrowers_take_turns_to_reserve_nodes_without_a_time_limit() {
+    for (holder, expected) in [(gpus(1), 1), (limited(60, gpus(1)), 2)] {
+        let mut world = World::with_nodes(&[("node-1", "8xA100-80G"), ("node-2", "8xA100-80G")]);
+        world.quota("default", 2, None, None);
+        for node in ["node-1", "node-2"] {
+            running_on(&mut world, holder.clone(), node, &[0]);
+        }
+        world.submit_for("ads", gpus(8));
+        world.submit_for("vision", gpus(8));
+
+        world.now_us += 5 * MINUTE_US;
+        assert_eq!(reservations(&world).len(), expected);
+
+        world.now_us += 14 * 24 * 60 * MINUTE_US;
+        assert_eq!(reservations(&world).len(), 2, "nobody waits for a turn forever");
+    }
+}
+
+#[test]
 fn limits_reservations_per_tenant_and_pool() {
     let mut world = World::with_nodes(&[("node-1", "8xA100-80G")]);
     let holder = running_on(&mut world, limited(60, gpus(1)), "node-1", &[0]);

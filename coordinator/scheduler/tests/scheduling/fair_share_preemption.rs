@@ -66,6 +66,59 @@ fn preemption_equalizes_borrowing_and_then_stops() {
 }
 
 #[test]
+fn hours_of_unsaved_work_yield_to_a_quota_at_once_and_to_fair_share_at_the_age_bound() {
+    let (mut world, _) = lent_to_guests();
+    world.now_us += 2 * HOUR_US;
+    let borrower = world.submit_for("vision", gpus(1));
+    let overdue_us = world.run(borrower).submitted_us + 24 * HOUR_US;
+    let plan = coordinator_scheduler::plan(&world.state, world.now_us);
+    assert!(plan.is_empty(), "{plan:?}");
+    assert_eq!(plan.replan_at_us, Some(overdue_us));
+
+    world.submit_for("nlp", gpus(1));
+    assert_eq!(preempt_until_stable(&mut world), 1);
+    assert_eq!(used_gpus(&world, "nlp"), 1);
+
+    world.now_us = overdue_us;
+    assert_eq!(preempt_until_stable(&mut world), 1);
+    assert_eq!(used_gpus(&world, "vision"), 1);
+}
+
+#[test]
+fn tenant_with_higher_recent_usage_does_not_preempt_for_fair_share() {
+    let (mut world, guests) = lent_to_guests();
+    world.now_us += 72 * HOUR_US;
+    for run in guests {
+        world.end(run, 0, EndKind::Exited { code: 0 });
+        world.submit_for("vision", gpus(1));
+    }
+    world.plan_and_place();
+    world.submit_for("guests", gpus(1));
+
+    world.now_us += MINUTE_US;
+    assert_eq!(world.plan_and_preempt(), []);
+
+    world.now_us += 24 * HOUR_US;
+    assert_eq!(world.plan_and_preempt().len(), 1);
+}
+
+#[test]
+fn run_that_started_after_a_long_wait_is_not_the_first_victim() {
+    let (mut world, guests) = lent_to_guests();
+    let waited = world.submit_for("guests", gpus(1));
+    world.now_us += 10 * HOUR_US;
+    let urgent = world.submit_for("guests", WorkloadSpec { priority: 1, ..gpus(1) });
+    for (ended, next) in [(guests[0], urgent), (guests[1], waited)] {
+        world.end(ended, 0, EndKind::Exited { code: 0 });
+        assert_eq!(world.plan_and_place(), [next]);
+        world.now_us += MINUTE_US;
+    }
+
+    world.submit_for("nlp", gpus(1));
+    assert_eq!(world.plan_and_preempt(), [urgent]);
+}
+
+#[test]
 fn borrowed_gpus_are_shared_by_weight() {
     let (mut world, _) = lent_to_guests();
     world.accept(Command::SetTenant(commands::SetTenant {

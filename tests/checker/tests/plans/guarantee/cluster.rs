@@ -2,6 +2,7 @@
 
 use coordinator_admission::releases::{DeployRequest, Goal, Score, ServingOverrides};
 use coordinator_core::commands::{self, Command};
+use coordinator_core::prefetch::add_runtime_variants;
 use coordinator_core::runs::{EndKind, RunPhase};
 use coordinator_fixtures::*;
 use coordinator_scheduler::monitors::production::due_commands;
@@ -31,7 +32,9 @@ impl Cluster {
             policy.reservation_after_ms = 20_000;
         });
         for (number, devices) in (1..).zip(nodes) {
-            world.join(describe(&format!("node-{number}"), "default", devices));
+            let mut node = describe(&format!("node-{number}"), "default", devices);
+            add_runtime_variants(&mut node, level);
+            world.join(node);
         }
         Self {
             world,

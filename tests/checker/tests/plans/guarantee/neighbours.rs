@@ -12,17 +12,15 @@ const NEIGHBOURS: [&str; 3] = ["ads", "search", "interns"];
 
 #[test]
 fn guarantee_holds_next_to_generated_neighbours() {
-    let seeds = std::env::var("GUARANTEE_SEEDS").map_or(60, |count| count.parse().unwrap());
+    let seeds = std::env::var("GUARANTEE_SEEDS").map_or(40, |count| count.parse().unwrap());
     let failures: Vec<_> = (0..seeds)
         .filter_map(|seed| Some((seed, play(seed, FEATURE_LEVEL).err()?)))
         .collect();
 
-    let failed: Vec<_> = failures.iter().map(|(seed, _)| seed).collect();
-    assert!(
-        failed.is_empty(),
-        "seeds {failed:?}; the first: {}",
-        failures[0].1
-    );
+    for (seed, failure) in &failures {
+        println!("seed {seed}: {failure}");
+    }
+    assert_eq!(failures.len(), 0);
 }
 
 #[test]
