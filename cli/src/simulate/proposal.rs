@@ -65,7 +65,7 @@ pub fn read(path: &Path) -> Result<ProposedChanges, Failure> {
 fn parse(text: &str) -> Result<ProposedChanges, Failure> {
     let proposal: Proposal = toml::from_str(text).map_err(|error| {
         Failure::usage(error.to_string().trim_end().to_owned())
-            .hint("list the valid keys with: platform simulate --help")
+            .hint("`platform simulate --help` lists the valid keys. To simulate a complete settings file: platform settings apply FILE --dry-run")
     })?;
     let milli = |value: &toml::Value| parse::gpus_milli(&value_text(value));
     let invalid_name = |error: InvalidName| Failure::usage(error.to_string());

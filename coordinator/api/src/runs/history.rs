@@ -60,7 +60,7 @@ pub async fn page(
 pub struct PeriodRuns {
     pub runs: Vec<PastRun>,
     pub arrays: Vec<Array>,
-    /// The last of `runs`, if more follow.
+    /// The last run that was read, if more follow.
     pub next: Option<RunId>,
 }
 
@@ -87,6 +87,9 @@ pub async fn read_period(
     records.retain(|record| record.run.submitted_us < until_us);
     let next = (records.len() > limit).then(|| records[limit - 1].run.id);
     records.truncate(limit);
+    // A run on hold asks for no GPUs, but a replay would start it.
+    records.retain(|record| record.run.hold.is_none() || !record.run.attempts.is_empty());
+
     let arrays = records.iter().filter_map(|record| record.array.as_ref());
     let arrays: BTreeMap<ArrayId, &Array> = arrays.map(|(array, _)| (array.id, array)).collect();
     let runs = records

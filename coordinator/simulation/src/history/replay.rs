@@ -24,8 +24,9 @@ const MAX_OUTBOX_RECORDS: usize = 4_096;
 const MAX_ESTIMATES: usize = 300;
 
 /// What a replay assumes, in the words of its report.
-pub const ASSUMPTIONS: [&str; 4] = [
-    "Today's nodes are ready for the whole period, and no budgets apply.",
+pub const ASSUMPTIONS: [&str; 5] = [
+    "Today's nodes are ready for the whole period, and no budgets or advance reservations apply.",
+    "Runs that are on hold and never started are left out. Other holds are ignored.",
     "Each run takes as long as its last attempt, on any GPU.",
     "A preempted run starts over, and only runs with --allow-restart are time-sliced.",
     "In the row with checkpoints, every run resumes where it was stopped, at no cost.",
@@ -362,7 +363,14 @@ impl<'a> Replay<'a> {
 
         let mut spec = run.spec.clone();
         let is_batch = spec.serving.is_none() && spec.launch.workspace.is_none();
-        spec.launch.allow_restart |= self.assumes_checkpoints && is_batch && spec.preemptible;
+        // The HTTP API omits `serving`, so a service's replica arrives as a batch run, which may not have a port.
+        let is_service = is_batch && spec.launch.http.is_some();
+        if is_service {
+            spec.launch.http = None;
+        } else if is_batch && spec.preemptible && self.assumes_checkpoints {
+            spec.launch.allow_restart = true;
+        }
+
         WorkloadSpec {
             after: run.spec.after.iter().filter_map(remap).collect(),
             retries: 0,
