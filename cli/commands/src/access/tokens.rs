@@ -65,7 +65,7 @@ pub struct Create {
     /// Lifetime [default: 90d]
     #[arg(long = "ttl", value_name = "TIME", value_parser = parse::duration_ms)]
     ttl_ms: Option<u64>,
-    /// Total that its runs may cost, in the policy's currency; then all but production replicas are stopped
+    /// Total that its runs may cost, in the policy's currency; then they are stopped
     #[arg(long = "budget", value_name = "MONEY", value_parser = parse::money_micro)]
     budget_micro: Option<u64>,
     /// Most GPUs that its runs may hold at once; further runs wait
@@ -127,7 +127,7 @@ async fn create(client: &Client, printer: &Printer, args: Create) -> Outcome {
     if let Some(budget) = &token.budget {
         let amount = amounts::money(budget.amount_micro, &budget.currency);
         printer.note(&format!(
-            "its runs are stopped once they have cost {amount}; production replicas continue"
+            "its runs are stopped once they have cost {amount}; it cannot deploy to production"
         ));
     }
     if let Some(milli) = token.max_gpu_milli {

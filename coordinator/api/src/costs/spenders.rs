@@ -3,6 +3,7 @@
 //! Such a token may have its owner's name, and so own runs, schedules and releases that its limits do not cover.
 
 use crate::server::{ApiError, App, Identity};
+use coordinator_admission::releases::Goal;
 use coordinator_core::commands::{Command, ReleaseRuns, ScheduleChange, UpdateRuns};
 use coordinator_core::state::State;
 use platform_spec::{Role, RunId, Spender, Submission};
@@ -41,7 +42,10 @@ impl App {
             let (spender, action) = match command {
                 Command::CreateToken(create) if create.token.role == Role::Viewer => return Ok(()),
                 Command::CreateToken(_) | Command::CreateLimitedToken(_) => {
-                    (None, "create tokens that can submit runs")
+                    (None, "create tokens with a role above viewer")
+                }
+                Command::Deploy(deploy) if deploy.request.goal == Goal::Production => {
+                    return require_no_budget(state, identity);
                 }
                 Command::RenewToken(_) => (None, "renew tokens"),
                 Command::ChangeSchedule(command)
@@ -80,6 +84,17 @@ impl App {
             };
             require_covered(state, identity, spender, action)
         })
+    }
+}
+
+/// A spent budget must not take production down, so production would spend it without bound.
+fn require_no_budget(state: &State, identity: &Identity) -> Result<(), ApiError> {
+    let limits = state.limits_of_token(&identity.token);
+    match limits.iter().find(|id| state.budget(id).is_ok()) {
+        Some(id) => Err(ApiError::forbidden(format!("{id} has a budget, so it cannot deploy to production"))
+            .allowed("--staging")
+            .hint("production keeps running when a budget is spent; use a token without --budget")),
+        None => Ok(()),
     }
 }
 

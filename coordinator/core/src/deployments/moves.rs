@@ -4,12 +4,13 @@
 //! those nodes. A pool has one move at a time, which ends when its run starts or the leader abandons it.
 
 use super::rules::changed;
-use super::types::{ReleasePhase, ReplicaMove};
+use super::types::{Release, ReleasePhase, ReplicaMove};
 use crate::audit::Record;
 use crate::runs::Run;
 use crate::state::{ApplyResult, CommandHandler, Event, State};
 use platform_spec::{ModelName, NodeName, PoolName, Precedence, QUOTAS_LEVEL, RunId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// How long a deployment is left alone after an abandoned move.
 const BACK_OFF_US: u64 = 600_000_000;
@@ -26,23 +27,35 @@ impl State {
             .any(|active| active.replicas.contains_key(&replica))
     }
 
-    /// Returns the nodes that `run` must leave to another run. Production that recovers from a fault may use them (I15).
-    pub fn nodes_vacated_for_others(&self, run: &Run, pool: &PoolName) -> &[NodeName] {
-        let Some(active) = self
-            .replica_move(pool)
-            .filter(|active| active.run != run.id)
-        else {
+    /// Returns the nodes that a move closes to `run`.
+    ///
+    /// Production comes first (I15). It may use them to recover from a fault. And a replica that stopped before its
+    /// replacement was ready keeps its place, in case it cannot start anywhere else.
+    pub fn nodes_closed_by_move(&self, run: &Run, pool: &PoolName) -> &[NodeName] {
+        let Some(active) = self.replica_move(pool) else {
             return &[];
         };
 
-        let is_moved = active
-            .replicas
-            .values()
-            .any(|model| run.spec.model.as_deref() == Some(model.as_str()));
-        if run.spec.precedence() == Some(Precedence::Recovery) && !is_moved {
-            return &[];
-        }
-        &active.nodes
+        let is_short = |release: &Release| self.ready_replicas(release) < release.replicas;
+        let mut releases = self.moved_releases(active);
+        let is_open = if active.run == run.id {
+            !releases.any(is_short)
+        } else if let Some(own) = releases.find(|release| release.runs.contains(&run.id)) {
+            is_short(own) && own.unready_ends > 0
+        } else {
+            run.spec.precedence() == Some(Precedence::Recovery)
+        };
+        if is_open { &[] } else { &active.nodes }
+    }
+
+    /// Returns the releases of the deployments whose replicas move.
+    pub fn moved_releases<'a>(&'a self, active: &'a ReplicaMove) -> impl Iterator<Item = &'a Release> {
+        let models: BTreeSet<&ModelName> = active.replicas.values().collect();
+        models
+            .into_iter()
+            .filter_map(|model| self.deployments.get(model))
+            .flat_map(|deployment| deployment.releases.values())
+            .filter(|release| matches!(release.phase, ReleasePhase::Serving | ReleasePhase::Staged))
     }
 
     /// Returns the deployment of a replica that can move now. A stateful one would lose its state, and a deployment that

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 impl State {
     /// Returns the nodes that host the other replicas of this run's release, including `planned` placements. Skips
-    /// replicas that are stopping or on a draining node. Empty if the run is not a replica.
+    /// replicas that are about to be replaced. Empty if the run is not a replica.
     pub fn nodes_of_other_replicas(
         &self,
         run: &Run,
@@ -29,6 +29,7 @@ impl State {
         let live = release
             .runs
             .iter()
+            .filter(|id| Some(**id) >= release.restart_before)
             .filter_map(|id| self.stable_replica_node(*id));
         live.chain(planned).collect()
     }

@@ -45,7 +45,7 @@ impl State {
         self.has_role(owner, needed)
     }
 
-    pub(crate) fn is_in_subtree(&self, tenant: &TenantName, root: &TenantName) -> bool {
+    pub fn is_in_subtree(&self, tenant: &TenantName, root: &TenantName) -> bool {
         tenant_and_ancestors(&self.tenants, tenant).any(|one| one.name == *root)
     }
 

@@ -626,7 +626,7 @@ impl<'a> Pass<'a> {
         let open: Vec<usize> = (0..self.reserved.len())
             .filter(|index| self.reserved[*index].allows_backfill(run, self.now_us))
             .collect();
-        let excluded = self.state.nodes_vacated_for_others(run, self.pool);
+        let excluded = self.state.nodes_closed_by_move(run, self.pool);
         let has_extra_nodes = excluded.is_empty() && self.state.replica_move(self.pool).is_some();
         let blocked = &self.blocked[open.len()];
         if !has_extra_nodes && blocked.get(&demand).is_some_and(|min| ranks >= *min) {
@@ -670,7 +670,7 @@ impl<'a> Pass<'a> {
         let is_due = backfill::due_us(self.state, run) <= self.now_us;
         let can_reclaim = guaranteed && self.can_reclaim(run, demand);
         let (inventory, reserver) = (&self.inventory, &mut self.reserver);
-        let excluded = self.state.nodes_vacated_for_others(run, self.pool);
+        let excluded = self.state.nodes_closed_by_move(run, self.pool);
         let is_available = |node: &NodeName| inventory.contains(node) && !excluded.contains(node);
         let (placed, reserved) = (plan.placements.as_slice(), self.reserved.as_slice());
         let mut reservation = None;

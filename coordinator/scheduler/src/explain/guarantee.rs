@@ -1,6 +1,6 @@
 //! Names the runs that keep a run within its quota from starting (I16), and the replicas that move for it.
 
-use super::waiting::WaitReason;
+use super::waiting::{WaitKind, WaitReason};
 use crate::preemption::{ObstacleSearch, guaranteed_demands};
 use coordinator_admission::gpus;
 use coordinator_core::nodes::{Node, fits_now};
@@ -10,50 +10,36 @@ use platform_spec::{RankDemand, RunId};
 
 const MAX_LISTED: usize = 8;
 
-/// Adds the effect of a move of replicas, for this run or for another one.
-pub(super) fn explain_move(state: &State, run: &Run, waiting: &mut WaitReason) {
-    let Some((pool, active)) = run
-        .spec
-        .pool
-        .as_ref()
-        .and_then(|pool| Some((pool, state.replica_move(pool)?)))
-    else {
-        return;
-    };
+/// Explains a run for which replicas move. For any other run, adds to `reasons` what the move keeps from it.
+pub(super) fn explain_move(state: &State, run: &Run, reasons: &mut Vec<String>) -> Option<WaitReason> {
+    let pool = run.spec.pool.as_ref()?;
+    let active = state.replica_move(pool)?;
     let nodes = list(active.nodes.iter().map(ToString::to_string).collect());
 
-    let is_live = |id: &&RunId| {
-        state
-            .runs()
-            .get(id)
-            .is_some_and(|replica| !replica.is_ended())
-    };
-    let moving: Vec<String> = active
-        .replicas
-        .keys()
-        .filter(is_live)
-        .map(RunId::to_string)
-        .collect();
-    if active.run == run.id && !moving.is_empty() {
-        waiting.summary = format!(
-            "replicas are moving off {nodes} for this run: {}",
-            list(moving)
-        );
-        waiting.hint = Some("it starts when their replacements are ready".to_owned());
+    let is_live = |id: &RunId| state.runs().get(id).is_some_and(|replica| !replica.is_ended());
+    let closed = state.nodes_closed_by_move(run, pool);
+    if active.run == run.id && (active.replicas.keys().any(is_live) || !closed.is_empty()) {
+        let replicas = list(active.replicas.keys().map(RunId::to_string).collect());
+        return Some(WaitReason {
+            tier: WaitKind::WaitingForCapacity,
+            summary: format!("replicas are moving to other nodes for this run: {replicas}"),
+            reasons: vec![format!("kept free for it: {nodes}")],
+            hint: Some("it starts once their replacements are ready and their open requests have ended".to_owned()),
+        });
     }
 
     let demand = state.demand_in(pool, &run.spec);
-    let vacated = state.nodes_vacated_for_others(run, pool);
-    if vacated
+    if closed
         .iter()
         .filter_map(|name| state.nodes().get(name))
         .any(|node| fits_now(node, &demand).is_ok())
     {
-        waiting.reasons.push(format!(
+        reasons.push(format!(
             "kept free for {} while replicas move away: {nodes}",
             active.run
         ));
     }
+    None
 }
 
 /// Describes the runs that a run within its quota cannot preempt, on the nodes that are closest to fitting it.
@@ -64,17 +50,12 @@ pub(super) fn describe_obstacles(state: &State, run: &Run) -> Option<String> {
         return None;
     }
 
-    let is_movable = |other: &Run| {
-        state
-            .replica_move(pool)
-            .is_some_and(|active| active.run == run.id && active.replicas.contains_key(&other.id))
-    };
     let fixed_runs = |demand: &RankDemand| {
         let search = ObstacleSearch {
             state,
             run,
             demand,
-            is_movable: &is_movable,
+            is_movable: &|_| false,
             now_us: state.time_us(),
         };
         let chosen = search.for_all_ranks(&search.rank(state.nodes().values()))?;
@@ -82,7 +63,7 @@ pub(super) fn describe_obstacles(state: &State, run: &Run) -> Option<String> {
             obstacles
                 .fixed
                 .iter()
-                .map(|other| describe(other, obstacles.node, demand))
+                .map(|other| (other.spec.serving.is_some(), describe(other, obstacles.node, demand)))
         });
         Some(described.collect::<Vec<_>>())
     };
@@ -91,11 +72,16 @@ pub(super) fn describe_obstacles(state: &State, run: &Run) -> Option<String> {
         .iter()
         .filter_map(fixed_runs)
         .min_by_key(Vec::len)?;
-    (!fewest.is_empty()).then(|| {
-        format!(
-            "the run is within its quota, but may not preempt the guaranteed runs in its way: {}",
-            list(fewest)
-        )
+    let (are_replicas, runs): (Vec<bool>, Vec<String>) = fewest.into_iter().unzip();
+    let about_moves = if are_replicas.contains(&true) {
+        "; replicas move after 5 s if they fit elsewhere, unless they are stateful, in a rollout, or failed to move in \
+         the last 10 min"
+    } else {
+        ""
+    };
+    (!runs.is_empty()).then(|| {
+        let runs = list(runs);
+        format!("the run is within its quota, but may not preempt the guaranteed runs in its way: {runs}{about_moves}")
     })
 }
 

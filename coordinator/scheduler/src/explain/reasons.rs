@@ -77,7 +77,9 @@ pub fn explain(state: &State, run: &Run) -> WaitReason {
     waiting
         .reasons
         .extend(usage_limits::describe_fair_share(state, run));
-    guarantee::explain_move(state, run, &mut waiting);
+    if let Some(moving) = guarantee::explain_move(state, run, &mut waiting.reasons) {
+        return moving;
+    }
     if matches!(
         waiting.tier,
         WaitKind::WaitingForCapacity | WaitKind::WaitingForGang

@@ -9,7 +9,7 @@ use crate::dry_run::DryRun;
 use coordinator_core::runs::{EndKind, Run, RunPhase};
 use coordinator_core::state::State;
 use platform_spec::estimates::StartInterval;
-use platform_spec::{RunId, UserName};
+use platform_spec::{RunId, ServingRole, UserName};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum recent finished runs sampled. Covers weeks of a team's work and is cheap to scan.
@@ -218,6 +218,12 @@ fn end_if_active(dry_run: &mut DryRun, id: RunId, attempt: u32) {
 
 /// Predicts an active run's end time in `scenario`.
 fn end_us(run: &Run, durations: &Durations, now_us: u64, scenario: Scenario) -> Option<u64> {
+    // A replica does not end by itself, and one that stops first finishes its requests.
+    let is_replica = run.spec.serving.is_some_and(|serving| serving.part == ServingRole::Replica);
+    if is_replica && (scenario == Scenario::Late || run.stop_reason().is_none()) {
+        return None;
+    }
+
     let placed_us = match (run.awaits_host(), scenario) {
         (false, _) => run.last_attempt()?.placed_us,
         (true, Scenario::Early) => now_us,

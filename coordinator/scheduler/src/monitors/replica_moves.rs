@@ -24,6 +24,7 @@ const MIN_WAIT_US: u64 = 5_000_000;
 const STUCK_US: u64 = 15_000_000;
 /// The longest time for which a move keeps nodes idle. A large model needs many minutes to load.
 const MAX_MOVE_US: u64 = 3_600_000_000;
+const MAX_CRASHES: u32 = 2;
 /// Each search reads the whole pool, so the waiting runs take turns.
 const SEARCHES_PER_SECOND: usize = 2;
 /// Maximum sets of nodes tried for one run.
@@ -196,20 +197,16 @@ impl<'a> SpareRoom<'a> {
         let state = self.state;
         let is_production = replica.spec.precedence().is_some();
         // At full quota, one of several replicas stops first and so frees quota for its replacement.
-        let gets_first_call = is_production
-            && (state
-                .release_of_replica(replica)
-                .is_some_and(|release| release.runs.len() > 1)
-                || CommittedQuota::without(state, |_| false).try_add(replica, 1));
+        let can_stop_first = state.release_of_replica(replica).is_some_and(|release| release.runs.len() > 1);
+        let gets_first_call = is_production && (can_stop_first || CommittedQuota::without(state, |_| false).try_add(replica, 1));
 
-        let used = |name: &TenantName| state.used_milli(name, self.pool);
-        let may_start = match quotas::quota_status(
-            state.tenants(),
-            self.pool,
-            &replica.tenant,
-            replica.spec.gpu_milli(),
-            used,
-        ) {
+        let milli = replica.spec.gpu_milli();
+        let freed_milli = if can_stop_first { milli } else { 0 };
+        let used = |name: &TenantName| {
+            let own_milli = if state.is_in_subtree(&replica.tenant, name) { freed_milli } else { 0 };
+            state.used_milli(name, self.pool).saturating_sub(own_milli)
+        };
+        let may_start = match quotas::quota_status(state.tenants(), self.pool, &replica.tenant, milli, used) {
             QuotaStatus::Guaranteed => true,
             QuotaStatus::Borrows { .. } => is_production,
             QuotaStatus::OverLimit { .. } => gets_first_call,
@@ -316,26 +313,28 @@ fn failure(state: &State, active: &ReplicaMove, now_us: u64) -> Option<MoveFailu
 }
 
 fn lacks_replacement(state: &State, active: &ReplicaMove, now_us: u64) -> bool {
-    let models: BTreeSet<_> = active.replicas.values().collect();
-    let releases = models
-        .into_iter()
-        .filter_map(|model| state.deployments().get(model))
-        .flat_map(|deployment| deployment.releases.values());
-
     let left_us = active
         .replicas
         .keys()
         .filter_map(|id| state.runs().get(id)?.last_attempt()?.ended_us);
     let mut progress_us = left_us.max().unwrap_or(active.since_us);
     let mut is_waiting = false;
-    for release in releases.filter(|release| release.phase.needs_replicas()) {
-        if release.is_crash_looping() {
+    for release in state.moved_releases(active) {
+        // A release that has given up a replica first gets a try on its old node.
+        let is_short = state.ready_replicas(release) < release.replicas;
+        if release.unready_ends >= MAX_CRASHES + u32::from(is_short) {
             return true;
         }
         for run in release.runs.iter().filter_map(|id| state.runs().get(id)) {
+            let is_back = run.submitted_us >= active.since_us
+                && run.live_ranks().any(|rank| active.nodes.contains(&rank.node));
+            if is_back {
+                return true;
+            }
+
             let is_queued = run.phase == RunPhase::Queued;
             let is_changing = if is_queued {
-                run.prefetch.is_some() || state.has_stopping_victims(run.id)
+                state.is_held(run) || state.has_stopping_victims(run.id)
             } else {
                 !state.is_replica_ready(run.id)
             };

@@ -315,7 +315,7 @@ impl<'a> RoomCheck<'a> {
     fn fits_node(&self, node: &Node, replicas: &[&Run]) -> bool {
         let is_vacated = self
             .state
-            .nodes_vacated_for_others(self.run, self.pool)
+            .nodes_closed_by_move(self.run, self.pool)
             .contains(&node.description.name);
         if is_vacated || !node.is_ready() || node.description.pool != *self.pool {
             return false;

@@ -10,7 +10,7 @@ use coordinator_admission::quotas::Surplus;
 use coordinator_core::queues::{AgeBound, LAST_LEVEL, LevelSchedule, WaitTime};
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
-use platform_spec::NodeName;
+use platform_spec::{CHECKPOINTS_LEVEL, NodeName};
 
 /// Hours of waiting that protect a victim as much as one hour of unsaved work. Tuned on the Philly trace.
 const WAIT_PER_WORK: u128 = 10;
@@ -169,8 +169,28 @@ impl NodeSearch<'_> {
         if missing_milli == 0 {
             return Some((Loss::default(), 0, &row.node));
         }
-        (now_milli >= missing_milli && self.allowed_milli(eligible) >= missing_milli)
+        if now_milli < missing_milli || self.allowed_milli(eligible) < missing_milli {
+            return None;
+        }
+
+        // This reads the runs, so it comes last.
+        let count = eligible.len();
+        eligible.retain(|occupant| !self.lacks_checkpoint(occupant));
+        (eligible.len() == count || self.allowed_milli(eligible) >= missing_milli)
             .then(|| (self.min_loss(eligible, missing_milli), 1, &row.node))
+    }
+
+    /// Returns whether only time slicing could preempt the run, and the run cannot be time-sliced.
+    fn lacks_checkpoint(&self, occupant: &Occupant) -> bool {
+        let is_time_slice = match self.rules[occupant.tenant] {
+            Some(VictimRule::Own { priority, .. }) => occupant.priority == priority,
+            Some(VictimRule::FairShare { spare, .. }) => Some(occupant.held_milli) > spare.above_share_milli,
+            _ => false,
+        };
+        is_time_slice
+            && occupant.held_milli > 0
+            && self.state.rules() >= CHECKPOINTS_LEVEL
+            && !self.state.runs().get(&occupant.run).is_some_and(Run::is_restartable)
     }
 
     /// Returns the total milli-GPUs of these runs that the rules allow preempting.

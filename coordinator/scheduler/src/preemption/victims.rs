@@ -405,7 +405,7 @@ impl<'a> VictimSearch<'a> {
             && node.is_ready()
             && !self
                 .state
-                .nodes_vacated_for_others(self.run, self.pool)
+                .nodes_closed_by_move(self.run, self.pool)
                 .contains(&node.description.name)
             && !self.context.nodes_taken.contains(&node.description.name)
     }

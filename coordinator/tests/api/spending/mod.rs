@@ -13,8 +13,12 @@ async fn create_token(
 ) -> (String, Caller) {
     let request =
         json!({"user": user, "tenant": "nlp", "role": "member", "budget_micro": budget_micro});
+    request_token(platform, creator, &request).await
+}
+
+async fn request_token(platform: &Platform, creator: &Caller, request: &Value) -> (String, Caller) {
     let created = platform
-        .json("POST", "/v1/tokens", &creator.secret, &request)
+        .json("POST", "/v1/tokens", &creator.secret, request)
         .await;
     let secret = created["secret"].as_str().unwrap().to_owned();
     let id = created["token"]["id"].as_str().unwrap().to_owned();
@@ -56,7 +60,8 @@ async fn service_counts_towards_its_creator_and_a_colleague_towards_themselves()
 async fn everything_that_a_limited_token_submits_has_its_limits() {
     let platform = Platform::start().await;
     let ada = platform.owner_in_nlp().await;
-    let (id, limited) = create_token(&platform, &ada, "ada", Some(50)).await;
+    let request = json!({"user": "ada", "tenant": "nlp", "role": "member", "max_gpu_milli": 8000});
+    let (id, limited) = request_token(&platform, &ada, &request).await;
 
     let (run, epoch) = platform.place(&limited).await;
     platform
@@ -98,6 +103,7 @@ async fn limited_token_cannot_spend_outside_its_limits() {
             "/v1/deployments/churn/scale".to_owned(),
             json!({"version": 1, "replicas": 3}),
         ),
+        ("POST", "/v1/deployments".to_owned(), json!({"model": "churn", "tags": {"team": PRIVATE}})),
         ("DELETE", format!("/v1/budgets/{id}"), json!({})),
     ] {
         let (status, text) = platform

@@ -1,6 +1,8 @@
 //! Each way in which one neighbour could keep a tenant from its quota.
 
 use super::cluster::{Cluster, OWNER, STEPS, deploy};
+use coordinator_admission::releases::Goal;
+use coordinator_core::commands::{self, Command};
 use coordinator_core::state::Event;
 use coordinator_fixtures::*;
 use platform_checker::Violation;
@@ -266,4 +268,44 @@ fn replicas_stay_if_their_replacements_crash_or_the_run_is_cancelled() {
         );
         assert!(small.iter().any(|run| cluster.is_active(*run)));
     }
+}
+
+#[test]
+fn replica_that_stopped_first_returns_if_its_replacement_crashes() {
+    let mut cluster = serving(FEATURE_LEVEL, Some(4));
+    cluster.replicas_crash = true;
+    let run = cluster.world.submit_for(OWNER, gpus(8));
+    let has_crashed = |cluster: &Cluster| cluster.world.state.deployments()["shop"].releases[&1].unready_ends > 0;
+    assert!((0..STEPS).any(|_| cluster.advance(1).is_ok() && has_crashed(&cluster)));
+
+    cluster.replicas_crash = false;
+    cluster.advance(10).unwrap();
+    assert_eq!(ready_replicas(&cluster), [2, 2]);
+    assert!(cluster.explanation(run).contains("failed to move"));
+}
+
+#[test]
+fn restart_spreads_replicas_that_have_moved_together() {
+    let mut cluster = serving(FEATURE_LEVEL, None);
+    let run = cluster.world.submit_for(OWNER, gpus(8));
+    min_ready_until_start(&mut cluster, run);
+    cluster.world.cancel(run);
+
+    cluster.world.accept(Command::Restart(commands::Restart { model: "shop".parse().unwrap(), version: 1, reason: None }));
+    cluster.advance(4).unwrap();
+    assert_eq!(ready_replicas(&cluster), [2, 2]);
+}
+
+#[test]
+fn staged_replicas_move_at_full_quota() {
+    let mut cluster = cluster(FEATURE_LEVEL, 2, 4, None);
+    let mut command = deploy("ads", "shop", 4);
+    if let Command::Deploy(deploy) = &mut command {
+        deploy.request.goal = Goal::Staging;
+    }
+    cluster.world.accept(command);
+    cluster.advance(4).unwrap();
+
+    let run = cluster.world.submit_for(OWNER, gpus(8));
+    assert_eq!(min_ready_until_start(&mut cluster, run), 3);
 }
