@@ -26,10 +26,12 @@ impl State {
             .filter(|placement| release.runs.contains(&placement.run))
             .filter_map(|placement| self.nodes.get(&placement.members.first()?.node))
             .map(|node| node.description.as_ref());
+        // Replicas that a restart replaces do not count, unless a new one may have failed on their port.
+        let has_failures = release.unready_ends > 0 || release.spread_from.is_some();
         let live = release
             .runs
             .iter()
-            .filter(|id| Some(**id) >= release.restart_before)
+            .filter(|id| has_failures || Some(**id) >= release.restart_before)
             .filter_map(|id| self.stable_replica_node(*id));
         live.chain(planned).collect()
     }
@@ -37,7 +39,7 @@ impl State {
     /// Whether a replica should join the others of its release on their nodes, as far as availability allows.
     pub fn packs_replica(&self, run: &Run) -> bool {
         self.release_of_replica(run)
-            .is_some_and(|release| self.is_packed(release, run))
+            .is_some_and(|release| release.unready_ends == 0 && self.is_packed(release, run))
     }
 
     fn is_packed(&self, release: &Release, run: &Run) -> bool {

@@ -212,10 +212,12 @@ impl<'a> SpareRoom<'a> {
             QuotaStatus::OverLimit { .. } => gets_first_call,
         };
 
+        // A staged replica preempts like any other run.
+        let may_preempt = gets_first_call || !is_production;
         let demand = state.demand_in(self.pool, &replica.spec);
         may_start
             && (self.take_idle(replica, &demand)
-                || gets_first_call && self.take_by_preemption(replica, &demand))
+                || may_preempt && self.take_by_preemption(replica, &demand))
     }
 
     fn take_idle(&mut self, replica: &Run, demand: &RankDemand) -> bool {

@@ -297,15 +297,37 @@ fn restart_spreads_replicas_that_have_moved_together() {
 }
 
 #[test]
-fn staged_replicas_move_at_full_quota() {
-    let mut cluster = cluster(FEATURE_LEVEL, 2, 4, None);
+fn staged_replicas_move_at_full_quota_or_among_borrowers() {
+ for (quota, borrowers, min_ready) in [(4, 0, 3), (6, 12, 4)] {
+ let mut cluster = cluster(FEATURE_LEVEL, 2, quota, None);
     let mut command = deploy("ads", "shop", 4);
     if let Command::Deploy(deploy) = &mut command {
         deploy.request.goal = Goal::Staging;
     }
     cluster.world.accept(command);
     cluster.advance(4).unwrap();
+ for _ in 0..borrowers { cluster.world.submit_for("interns", gpus(1)); }
+ cluster.advance(3).unwrap();
 
     let run = cluster.world.submit_for(OWNER, gpus(8));
-    assert_eq!(min_ready_until_start(&mut cluster, run), 3);
+    assert_eq!(min_ready_until_start(&mut cluster, run), min_ready);
+}
+}
+
+#[test]
+fn replacement_avoids_the_old_replicas_nodes_after_a_crash() {
+    let mut cluster = cluster(FEATURE_LEVEL, 4, 4, None);
+    cluster.world.accept(deploy("ads", "shop", 2));
+    cluster.advance(4).unwrap();
+    let nodes = |cluster: &Cluster| Vec::from_iter(cluster.world.state.active_runs().map(|run| run.attempts[0].members[0].node.clone()));
+    let old = nodes(&cluster);
+
+    cluster.replicas_crash = true;
+    cluster.world.accept(Command::Restart(commands::Restart { model: "shop".parse().unwrap(), version: 1, reason: None }));
+    cluster.advance(2).unwrap();
+    cluster.replicas_crash = false;
+    cluster.advance(10).unwrap();
+
+    assert_eq!(ready_replicas(&cluster), [1, 1]);
+    assert!(nodes(&cluster).iter().all(|node| !old.contains(node)));
 }
