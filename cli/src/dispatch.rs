@@ -30,10 +30,16 @@ pub fn dispatch(
     command: Command,
 ) -> Outcome {
     let mut global = global.with_token(printer)?;
+    let mut printer = printer.clone();
     if let Some(tenant) = tenant {
         tenant.apply(&mut global)?;
+        let credential = global.token.as_deref().unwrap_or_default();
+        if let (_, Some(name)) = platform_proto::http::split_credential(credential) {
+            printer.tenant_flag = format!(" --tenant {name}");
+        }
     }
 
+    let printer = &printer;
     let global = &global;
     let client = || global.client();
     match command {

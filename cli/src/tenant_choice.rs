@@ -28,8 +28,8 @@ const WITHOUT_FLAG: [&str; 13] = [
     "up",
 ];
 /// Commands whose help lists the flag. The others accept it too.
-const LISTED_BY: [&str; 8] = [
-    "platform", "cost", "deploy", "dev", "logs", "open", "stop", "whoami",
+const LISTED_BY: [&str; 7] = [
+    "platform", "deploy", "dev", "logs", "open", "stop", "whoami",
 ];
 
 fn tenant_flag(command: &Command) -> Option<&Arg> {

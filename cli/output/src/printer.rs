@@ -19,6 +19,8 @@ pub struct Printer {
     pub err: Paint,
     /// Whether to animate progress, which requires both streams to be terminals.
     pub live: bool,
+    /// What a suggested command needs to act in the same tenant: ` --tenant NAME`, or nothing.
+    pub tenant_flag: String,
 }
 
 impl Printer {
@@ -40,6 +42,7 @@ impl Printer {
         );
         let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
         Printer {
+            tenant_flag: String::new(),
             json,
             quiet,
             out: paint(out),

@@ -116,7 +116,7 @@ fn live_runs(effect: &ChangeEffect, paint: Paint) -> String {
     }
 
     if rows.is_empty() {
-        return format!("no running or queued run would be affected\n{notes}");
+        return format!("no run would start or stop right away\n{notes}");
     }
     table(
         &["run", "name", "tenant", "would be", "detail"],

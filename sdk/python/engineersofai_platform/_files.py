@@ -16,25 +16,29 @@ from ._tracking.journal import sha256_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, BinaryIO, Union
+    from typing import Any, BinaryIO, Optional, Union
 
 
 class Artifact:
     """A file of a run, with its `path` in the run and its `size` in bytes."""
 
-    def __init__(self, view: dict[str, Any]) -> None:
+    # The default for objects that older SDKs pickled.
+    _tenant: Optional[str] = None
+
+    def __init__(self, view: dict[str, Any], tenant: Optional[str] = None) -> None:
+        self._tenant = tenant
         self.path: str = str(view["path"])
         self.size: int = int(view["size_bytes"])
         self.sha256: str = str(view["sha256"])
 
     def download(self, folder: Union[str, os.PathLike[str]] = ".") -> str:
         """Downloads the file to its `path` below `folder`, and returns the local path."""
-        with ApiClient() as api_client:
+        with ApiClient(self._tenant) as api_client:
             return fetch(api_client, self, os.fspath(folder))
 
     def read_bytes(self) -> bytes:
         """Downloads and returns the content."""
-        with ApiClient() as api_client:
+        with ApiClient(self._tenant) as api_client:
             content = io.BytesIO()
             if not api_client.download(self.sha256, self.size, content, self.path):
                 raise PlatformError(f"{self.path} failed its checksum; try again")

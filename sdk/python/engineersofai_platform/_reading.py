@@ -44,8 +44,10 @@ class RecordedRun:
 
     # The default for objects that SDK 0.1.0 pickled.
     note: Optional[str] = None
+    _tenant: Optional[str] = None
 
-    def __init__(self, view: dict[str, Any], is_whole: bool = True) -> None:
+    def __init__(self, view: dict[str, Any], is_whole: bool = True, tenant: Optional[str] = None) -> None:
+        self._tenant = tenant
         self._view = view
         self._is_whole = is_whole
         self.id: str = view["run"]
@@ -68,7 +70,7 @@ class RecordedRun:
     def _details(self) -> dict[str, Any]:
         """Fetches the full run if needed. Search results omit artifacts and models."""
         if not self._is_whole:
-            self._view, self._is_whole = request("GET", f"/v1/tracking/{quoted(self.id)}"), True
+            self._view, self._is_whole = request("GET", f"/v1/tracking/{quoted(self.id)}", tenant=self._tenant), True
         return self._view
 
     @property
@@ -78,7 +80,7 @@ class RecordedRun:
 
     def artifacts(self) -> list[Artifact]:
         """Returns the run's artifacts."""
-        return [Artifact(item) for item in self._details().get("artifacts") or []]
+        return [Artifact(item, self._tenant) for item in self._details().get("artifacts") or []]
 
     def history(self, *keys: str, max_points: Optional[int] = None) -> Any:
         """Metrics by step: a DataFrame with the columns `step`, `time` and one for each metric, or without pandas a
@@ -89,7 +91,7 @@ class RecordedRun:
         """
         rows: dict[tuple[int, int], dict[str, Any]] = {}
         names = keys or tuple(key for key in self.metrics if not key.startswith("system/"))
-        with ApiClient() as api_client:
+        with ApiClient(self._tenant) as api_client:
             for key in names:
                 query = urlencode({"key": key, "max_points": max_points or MAX_POINTS})
                 series = api_client.request("GET", f"/v1/tracking/{quoted(self.id)}/metrics?{query}")
@@ -117,7 +119,7 @@ class RecordedRun:
         """Returns the output of a run that was started with `platform run`."""
         if not _is_submitted(self.id):
             raise PlatformError(f"{self.id} has no log: logs are stored only for runs started with `platform run`")
-        with ApiClient() as api_client:
+        with ApiClient(self._tenant) as api_client:
             return api_client.fetch(f"/v1/runs/{quoted(self.id)}/logs").decode("utf-8", "replace")
 
     def rename(self, name: str) -> None:
@@ -137,7 +139,7 @@ class RecordedRun:
         self._annotate(note=text or "")
 
     def _annotate(self, **change: Any) -> None:
-        changed = request("POST", f"/v1/tracking/{quoted(self.id)}/annotations", change)
+        changed = request("POST", f"/v1/tracking/{quoted(self.id)}/annotations", change, tenant=self._tenant)
         self.name, self.tags, self.note = changed["name"], changed["tags"], changed.get("note")
 
     def __repr__(self) -> str:
@@ -395,7 +397,12 @@ def runs(where: Optional[str] = None, *, order: Optional[str] = None, limit: Opt
 
 def run(run_id: str) -> RecordedRun:
     """Reads a recorded run by its id, as `platform runs list` shows it: `platform.run("run-17")`."""
-    with ApiClient() as api_client:
+    return run_in(None, run_id)
+
+
+def run_in(tenant: Optional[str], run_id: str) -> RecordedRun:
+    """Reads a run in one of the user's tenants, or with `None` in the default one."""
+    with ApiClient(tenant) as api_client:
         try:
             view = api_client.request("GET", f"/v1/tracking/{quoted(run_id)}")
         except NotFound:
@@ -403,6 +410,6 @@ def run(run_id: str) -> RecordedRun:
             submitted = _is_submitted(run_id) and api_client.find(f"/v1/runs/{run_id}")
             if not submitted:
                 raise
-            return RecordedRun(merged({}, submitted))
+            return RecordedRun(merged({}, submitted), tenant=tenant)
         submitted = _is_submitted(run_id) and api_client.find(f"/v1/runs/{run_id}")
-        return RecordedRun(merged(view, submitted) if submitted else view)
+        return RecordedRun(merged(view, submitted) if submitted else view, tenant=tenant)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 
+from ._client.api import acting_tenant
 from ._errors import PlatformError, notify
 
 TYPE_CHECKING = False
@@ -94,7 +95,8 @@ def sweep(
         *flags(dict(run_options, priority=priority, pool=pool, tags=tags, folder=folder)),
         *options,
     ]
-    return Sweep(program.submit(arguments, words(command, args, folder), "the sweep")["array"]["id"])
+    tenant = acting_tenant(run_options.get("tenant"))
+    return Sweep(program.submit(arguments, words(command, args, folder), "the sweep")["array"]["id"], tenant)
 
 
 def _parameter(name: str, values: Union[str, Iterable[Any]]) -> str:

@@ -93,6 +93,7 @@ pub async fn login(global: &Global, printer: &Printer, args: Login) -> Outcome {
     let would_prompt =
         global.token.is_none() && !args.browser && !args.device && std::io::stdin().is_terminal();
     if let Some(file) = saved
+        .as_ref()
         .filter(|file| would_prompt && (file.authority != endpoint.ca_pem || args.tenant.is_some()))
     {
         let with_saved_token = Endpoint {
@@ -105,6 +106,11 @@ pub async fn login(global: &Global, printer: &Printer, args: Login) -> Outcome {
         }
     }
     let token = get_token(global, printer, &args, &Client::new(endpoint.clone())?).await?;
+    // A script that pipes in no token only switches the tenant.
+    let token = match saved {
+        Some(file) if token.trim().is_empty() && args.tenant.is_some() => file.token,
+        _ => token,
+    };
     endpoint.token = config::endpoint(Some(&url), Some(&in_tenant(token.trim())), None)?.token;
     verify_and_save(printer, endpoint).await
 }

@@ -4,7 +4,7 @@
 use super::{pools, tenants};
 use clap::{Args, Subcommand};
 use cli_client::{Client, parse};
-use cli_output::Printer;
+use cli_output::{Printer, amounts};
 use cli_output::failure::{Failure, Outcome, exit};
 use platform_proto::http::{
     PoolList, QuotaList, QuotaRequest, QuotaView, TenantList, UsageLimitName, UsageLimitsChange,
@@ -192,6 +192,7 @@ pub async fn run(client: &Client, printer: &Printer, command: Quotas) -> Outcome
                 lend_milli,
                 dry_run,
             };
+            let dropped = dropped_flags(client, &request).await;
             let quota = match limits.change(&request) {
                 None => client.put("/v1/quotas", &request).await?,
                 Some(change) if gpu_milli.is_none() && !remove => {
@@ -199,9 +200,41 @@ pub async fn run(client: &Client, printer: &Printer, command: Quotas) -> Outcome
                 }
                 Some(change) => set_both(client, &request, &change).await?,
             };
+            for flag in dropped {
+                printer.note(&format!(
+                    "warning: --gpus removes the earlier {flag}; repeat that flag to keep it"
+                ));
+            }
             print_change(printer, &quota, dry_run)
         }
     }
+}
+
+/// Returns the current `--limit` and `--lend` that the request omits. Errors are left to the change itself.
+async fn dropped_flags(client: &Client, request: &QuotaRequest) -> Vec<String> {
+    if request.gpu_milli.is_none() {
+        return Vec::new();
+    }
+    let Ok(list) = client.get::<QuotaList>("/v1/quotas").await else {
+        return Vec::new();
+    };
+
+    list.quotas
+        .iter()
+        .filter(|quota| {
+            quota.tenant == request.tenant && quota.pool == request.pool && quota.model == request.model
+        })
+        .flat_map(|quota| {
+            [
+                ("--limit", quota.limit_milli, request.limit_milli),
+                ("--lend", quota.lend_milli, request.lend_milli),
+            ]
+        })
+        .filter_map(|(flag, before, after)| match (before, after) {
+            (Some(milli), None) => Some(format!("{flag} {}", amounts::milli(milli))),
+            _ => None,
+        })
+        .collect()
 }
 
 async fn fetch(

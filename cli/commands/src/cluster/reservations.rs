@@ -1,12 +1,13 @@
 //! `platform reservations`: sets nodes or GPUs aside for maintenance or for a tenant's deadline.
 
+use super::pools;
 use clap::{ArgGroup, Args, Subcommand};
 use cli_client::time_zone::platform_zone;
 use cli_client::{Client, escape, parse};
 use cli_output::Printer;
 use cli_output::amounts::now_us;
 use cli_output::failure::{Failure, Outcome};
-use platform_proto::http::{ReservationList, ReservationRequest, ReservationView};
+use platform_proto::http::{NodeList, PoolList, ReservationList, ReservationRequest, ReservationView};
 use platform_spec::Zone;
 
 const PATH: &str = "/v1/reservations";
@@ -47,7 +48,7 @@ Examples:
 }
 
 #[derive(Debug, Args)]
-#[command(group(ArgGroup::new("resources").required(true).args(["nodes", "gpus"])))]
+#[command(group(ArgGroup::new("resources").required(true).multiple(true).args(["nodes", "gpus", "pool"])))]
 pub struct CreateArgs {
     /// Reservation name
     #[arg(value_name = "NAME")]
@@ -65,13 +66,13 @@ pub struct CreateArgs {
     #[arg(long, value_name = "TENANT")]
     tenant: Option<String>,
     /// Number of GPUs to reserve for the tenant, on as few nodes as possible
-    #[arg(long, value_name = "N", requires = "tenant")]
+    #[arg(long, value_name = "N", requires = "tenant", conflicts_with = "nodes")]
     gpus: Option<u32>,
-    /// Pool of those GPUs
+    /// Pool of those GPUs; for maintenance, reserves all its current nodes
     #[arg(long, value_name = "POOL", conflicts_with = "nodes")]
     pool: Option<String>,
     /// Model of those GPUs, such as A100
-    #[arg(long, value_name = "MODEL", conflicts_with = "nodes")]
+    #[arg(long, value_name = "MODEL", requires = "gpus", conflicts_with = "nodes")]
     gpu_model: Option<String>,
     /// Note that every user can read
     #[arg(long, value_name = "TEXT")]
@@ -85,6 +86,27 @@ pub struct CreateArgs {
 }
 
 impl CreateArgs {
+    /// Replaces a `--pool` without `--gpus` with the pool's nodes.
+    async fn expand_pool(&mut self, client: &Client) -> Result<(), Failure> {
+        let (Some(pool), None) = (self.pool.clone(), self.gpus) else {
+            return Ok(());
+        };
+        if self.tenant.is_some() {
+            return Err(Failure::usage("--tenant needs --gpus or --nodes"));
+        }
+
+        let list: NodeList = client.get("/v1/nodes").await?;
+        let members = list.nodes.into_iter().filter(|node| node.pool == pool);
+        self.nodes = members.map(|node| node.name).collect();
+        if self.nodes.is_empty() {
+            let known: PoolList = client.get("/v1/pools").await?;
+            pools::find(&known, &pool)?;
+            return Err(Failure::usage(format!("pool {pool} has no nodes")));
+        }
+        self.pool = None;
+        Ok(())
+    }
+
     fn into_request(self, now_us: u64, zone: &Zone) -> Result<ReservationRequest, Failure> {
         // The server's clock decides when "now" is.
         let from_us = if self.from == NOW {
@@ -145,7 +167,8 @@ pub async fn run(client: &Client, printer: &Printer, command: Reservations) -> O
             let view: ReservationView = client.get(&path(&name)).await?;
             print(&view, "")
         }
-        Reservations::Create(args) => {
+        Reservations::Create(mut args) => {
+            args.expand_pool(client).await?;
             let view: ReservationView = client
                 .post(PATH, &args.into_request(now_us(), &zone)?)
                 .await?;

@@ -43,6 +43,9 @@ pub struct Cost {
     /// Include only the runs and replicas of this model
     #[arg(long, value_name = "NAME")]
     pub model: Option<String>,
+    /// Include only this tenant and those below it
+    #[arg(long, value_name = "TENANT")]
+    pub tenant: Option<String>,
     /// Split the cost into useful, starting, idle, stalled and lost time
     #[arg(long)]
     pub waste: bool,
@@ -88,6 +91,7 @@ pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
                 since_us,
                 until_us,
                 args.model,
+                args.tenant,
             ))
             .await?;
         let text = |paint| cli_views::waste(&report.report, paint);
@@ -102,7 +106,7 @@ pub async fn report(client: &Client, printer: &Printer, args: Cost) -> Outcome {
         )?;
         return Ok(exit::DONE);
     }
-    let path = query("/v1/cost", &by, since_us, until_us, args.model);
+    let path = query("/v1/cost", &by, since_us, until_us, args.model, args.tenant);
     let report: ReportWithGaps<CostReport> = client.get(&path).await?;
     if is_by_caller && report.report.callers.is_none() {
         printer.note(match report.report.rows.iter().any(|row| !row.key.is_empty()) {
@@ -147,7 +151,7 @@ async fn means_tag(
 }
 
 pub fn path(by: &str, since_us: u64, until_us: Option<u64>) -> String {
-    query("/v1/cost", by, since_us, until_us, None)
+    query("/v1/cost", by, since_us, until_us, None, None)
 }
 
 fn query(
@@ -156,12 +160,14 @@ fn query(
     since_us: u64,
     until_us: Option<u64>,
     model: Option<String>,
+    tenant: Option<String>,
 ) -> String {
     let query = [
         ("by", Some(by.to_owned())),
         ("since_us", Some(since_us.to_string())),
         ("until_us", until_us.map(|at_us| at_us.to_string())),
         ("model", model),
+        ("tenant", tenant),
     ];
     with_query(route, &query)
 }

@@ -11,7 +11,7 @@ use coordinator_tracking::{CostBy, CostTotal};
 use platform_proto::http::{
     CostRate, CostReport, CostRow, CostTagKeys, ReportWithGaps, exact_amount,
 };
-use platform_spec::{LedgerRow, OutboxBody, TenantName};
+use platform_spec::{LedgerRow, OutboxBody, Role, TenantName};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -35,9 +35,33 @@ pub struct CostQuery {
     pub until_us: Option<u64>,
     /// Include only the runs and replicas of this model.
     pub model: Option<String>,
+    /// Include only this tenant, and those below it that the caller may see.
+    pub tenant: Option<String>,
 }
 
 impl CostQuery {
+    /// Narrows what the caller sees to the `tenant` filter.
+    pub(crate) fn reader(&self, app: &App, mut identity: Identity) -> Result<Identity, ApiError> {
+        let Some(tenant) = &self.tenant else {
+            return Ok(identity);
+        };
+        let tenant = TenantName::new(tenant)?;
+        if !identity.may_see(&tenant) {
+            identity.require_tenant(&tenant)?;
+        }
+
+        if app.driver.read(|state| state.tenants().get(&tenant).is_none()) {
+            return Err(ApiError::not_found(format!("no tenant `{tenant}`")));
+        }
+
+        let mut descendants = app.driver.read(|state| state.tenants().descendants(&tenant));
+        descendants.retain(|below| identity.may_see(below));
+        identity.descendants = descendants;
+        identity.tenant = tenant;
+        identity.role = Role::Member;
+        Ok(identity)
+    }
+
     /// Whether a ledger row passes the `model` filter.
     pub(crate) fn selects(&self, row: &LedgerRow) -> bool {
         self.model.is_none() || row.model == self.model
@@ -78,6 +102,7 @@ pub async fn cost(
     Call { app, identity }: Call,
     Query(query): Query<CostQuery>,
 ) -> Result<Json<ReportWithGaps<CostReport>>, ApiError> {
+    let identity = query.reader(&app, identity)?;
     let (since_us, until_us) = query.period(&app)?;
     let by = query.by.clone().unwrap_or_else(|| "team".to_owned());
     let tenants = identity.visible_tenants();

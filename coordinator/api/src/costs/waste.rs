@@ -24,6 +24,7 @@ pub async fn waste(
     Call { app, identity }: Call,
     Query(query): Query<CostQuery>,
 ) -> Result<Json<ReportWithGaps<WasteReport>>, ApiError> {
+    let identity = query.reader(&app, identity)?;
     let (since_us, until_us) = query.period(&app)?;
     let by = query.by.clone().unwrap_or_else(|| "team".to_owned());
     let tenants = identity.visible_tenants();

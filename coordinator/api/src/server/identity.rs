@@ -126,9 +126,15 @@ impl Identity {
                 "leave out --tenant: the role {role} covers all tenants"
             ));
         }
+        if self.may_see_named(tenant) {
+            return error
+                .allowed(own)
+                .hint("leave out --tenant: your role covers the tenants below yours");
+        }
         error.allowed(own).hint(format!(
-            "use your own login, not a delegated token; to join {tenant} you need one of its SSO groups, or a \
-             platform-admin runs: platform people add-tenant {user} {tenant}"
+            "if {tenant} is your default, run `platform login --tenant {}`; to act in {tenant} you need your own \
+             login and one of its SSO groups, or a platform-admin runs: platform people add-tenant {user} {tenant}",
+            self.tenant
         ))
     }
 

@@ -28,12 +28,15 @@ class NotFound(PlatformError):
 
 
 class ApiClient:
-    """A context manager that reuses one connection for several requests."""
+    """A context manager that reuses one connection for several requests. They act in `tenant`, if it is given."""
 
-    def __init__(self) -> None:
+    def __init__(self, tenant: Optional[str] = None) -> None:
         server = _settings.server()
         if server is None:
             raise PlatformError("no server configured; run `platform login --url URL`")
+        if tenant and server.token:
+            credential = f"{server.token.partition('@')[0]}@{tenant}"
+            server = _settings.Server(server.url, credential, server.authority, server.socket)
         self._server: Server = server
         self._client = _client(server)
 
@@ -90,7 +93,15 @@ def _client(server: Server) -> transport.Client:
         raise Unavailable(str(error)) from None
 
 
-def request(method: str, path: str, body: Optional[dict[str, Any]] = None) -> dict[str, Any]:
+def acting_tenant(tenant: Optional[str]) -> Optional[str]:
+    """Returns `tenant` if the user can switch to it. Administrators reach other tenants without switching."""
+    memberships = request("GET", "/v1/whoami").get("memberships", []) if tenant else []
+    return tenant if any(membership["tenant"] == tenant for membership in memberships) else None
+
+
+def request(
+    method: str, path: str, body: Optional[dict[str, Any]] = None, *, tenant: Optional[str] = None
+) -> dict[str, Any]:
     """Sends one request on a new connection."""
-    with ApiClient() as api_client:
+    with ApiClient(tenant) as api_client:
         return api_client.request(method, path, body)

@@ -36,6 +36,7 @@ class Handle(abc.ABC):
 
     id: str
     _path: str
+    _tenant: Optional[str] = None
     _was_cancelled = False
 
     @abc.abstractmethod
@@ -51,7 +52,7 @@ class Handle(abc.ABC):
         """Explains an unsuccessful end."""
 
     def _view(self) -> View:
-        return request("GET", self._path)
+        return request("GET", self._path, tenant=self._tenant)
 
     @property
     def status(self) -> str:
@@ -64,7 +65,7 @@ class Handle(abc.ABC):
 
     def cancel(self, reason: Optional[str] = None) -> None:
         """Requests a stop, without waiting for it. Does nothing after the end."""
-        request("POST", f"{self._path}/cancel", {"reason": reason})
+        request("POST", f"{self._path}/cancel", {"reason": reason}, tenant=self._tenant)
         self._was_cancelled = True
 
     def wait(self: H, timeout: Optional[float] = None, *, check: bool = True, progress: bool = True) -> H:
@@ -74,10 +75,11 @@ class Handle(abc.ABC):
         `timeout` seconds. Neither a timeout nor an interrupt stops the job.
         """
         deadline = time.monotonic() + (math.inf if timeout is None else timeout)
-        continues = f'{self.id} continues; reattach with platform.job("{self.id}")'
+        tenant = f', tenant="{self._tenant}"' if self._tenant else ""
+        continues = f'{self.id} continues; reattach with platform.job("{self.id}"{tenant})'
         pause = MIN_POLL_SECONDS
         try:
-            with ApiClient() as api_client, contextlib.closing(Progress()) as display:
+            with ApiClient(self._tenant) as api_client, contextlib.closing(Progress()) as display:
                 for _ in self._poll(api_client, display if progress else None):
                     left = deadline - time.monotonic()
                     if left <= 0:
@@ -123,7 +125,7 @@ class Handle(abc.ABC):
 
     def _repr_html_(self) -> Optional[str]:
         # Without the platform, the notebook falls back to the plain text.
-        with contextlib.suppress(PlatformError), ApiClient() as api_client:
+        with contextlib.suppress(PlatformError), ApiClient(self._tenant) as api_client:
             return self._frame(api_client, api_client.request("GET", self._path)).html
         return None
 

@@ -36,7 +36,8 @@ class _Log(str):
 class Job(Handle):
     """A run from `platform.submit` or `platform.job`. Each attribute is read from the platform when it is used."""
 
-    def __init__(self, run_id: str) -> None:
+    def __init__(self, run_id: str, tenant: Optional[str] = None) -> None:
+        self._tenant = tenant
         self.id = run_id
         self._path = f"/v1/runs/{quoted(run_id)}"
 
@@ -48,7 +49,7 @@ class Job(Handle):
     @property
     def run(self) -> _reading.RecordedRun:
         """A snapshot of everything that the run has recorded."""
-        return _reading.run(self.id)
+        return _reading.run_in(self._tenant, self.id)
 
     @property
     def metrics(self) -> dict[str, float]:
@@ -81,6 +82,8 @@ class Job(Handle):
     def logs(self, *, follow: bool = False, attempt: Optional[int] = None, node_rank: int = 0) -> Optional[str]:
         """Returns the log so far, by default of the last attempt. With `follow`, prints it until the run ends."""
         command = ["logs", self.id, f"--node-rank={node_rank}", *([] if attempt is None else [f"--attempt={attempt}"])]
+        if self._tenant:
+            command.append(f"--tenant={self._tenant}")
         if not follow:
             return _Log(program.output(command, f"cannot read the log of {self.id}"))
         # The command exits with the run's code, so only another code is an error of its own.

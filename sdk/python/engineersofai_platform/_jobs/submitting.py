@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Union
+from typing import TYPE_CHECKING, Any, Optional, Union
 
+from .._client.api import acting_tenant
 from .._errors import PlatformError
 from . import program
 from .job import Job
@@ -26,18 +27,24 @@ def submit(command: Command, args: Sequence[object] = (), **options: Unpack[RunO
     `platform run` with underscores, such as `time_limit="2h"` or `folder="project"`. `tags`, `env`, `data` and `params`
     are mappings; `secrets`, `volumes`, `keep` and `after` are lists. Raises PlatformError if the run is rejected.
     """
-    return Job(program.submit(flags(options), words(command, args, options.get("folder")), "the run")["run"]["id"])
+    tenant = acting_tenant(options.get("tenant"))
+    response = program.submit(flags(options), words(command, args, options.get("folder")), "the run")
+    return Job(response["run"]["id"], tenant)
 
 
-def job(job_id: Union[str, int]) -> Any:
-    """Returns the `Job` for an id such as `run-17`, or the `Sweep` for `array-17`, however it was submitted."""
+def job(job_id: Union[str, int], *, tenant: Optional[str] = None) -> Any:
+    """Returns the `Job` for an id such as `run-17`, or the `Sweep` for `array-17`, however it was submitted.
+
+    Give `tenant` if it is in another of your tenants than the default one.
+    """
     found = re.fullmatch(r"(run-|array-)?([0-9]+)", str(job_id))
     if not found:
         raise PlatformError(
             f"{job_id!r} is not the id of a submitted run; expected one such as run-17 or array-17; "
             "read other tracked runs with platform.run(ID)"
         )
-    handle = Sweep(found[0]) if found[1] == "array-" else Job(f"run-{found[2]}")
+    tenant = acting_tenant(tenant)
+    handle = Sweep(found[0], tenant) if found[1] == "array-" else Job(f"run-{found[2]}", tenant)
     # Report an unknown id here, not at its first use.
     handle._view()
     return handle

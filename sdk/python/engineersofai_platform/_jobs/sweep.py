@@ -22,28 +22,29 @@ from .text import register_with_yaml
 class Sweep(Handle, str):
     """The runs of `platform.sweep`. It is also the string of its id, such as `array-17`."""
 
-    def __new__(cls, array_id: str) -> Sweep:
+    def __new__(cls, array_id: str, tenant: Optional[str] = None) -> Sweep:
         register_with_yaml(cls)
         return str.__new__(cls, array_id)
 
-    def __init__(self, array_id: str) -> None:
+    def __init__(self, array_id: str, tenant: Optional[str] = None) -> None:
+        self._tenant = tenant
         self.id = str(array_id)
         self._path = f"/v1/arrays/{quoted(array_id)}"
 
     @property
     def jobs(self) -> list[Job]:
         """A job for each trial, in the order of submission."""
-        with ApiClient() as api_client:
-            return [Job(run) for run in self._run_ids(api_client)]
+        with ApiClient(self._tenant) as api_client:
+            return [Job(run, self._tenant) for run in self._run_ids(api_client)]
 
     @property
     def trials(self) -> _reading.RecordedRuns:
         """A table of all trials. If the sweep has a metric, finished trials come first, ordered by its last value."""
-        with ApiClient() as api_client:
+        with ApiClient(self._tenant) as api_client:
             objective = api_client.request("GET", self._path).get("objective")
             views = self._submitted(api_client)
             tracked = {run["run"]: run for run in self._pages(api_client, "/v1/tracking", "after", details="true")}
-        runs = [_trial(tracked.get(view["id"], {}), view) for view in views]
+        runs = [_trial(tracked.get(view["id"], {}), view, self._tenant) for view in views]
         if objective:
             runs.sort(key=lambda run: _rank(run, objective))
         swept = sorted({name for view in views for name in view["element"].get("parameters", {})})
@@ -52,7 +53,7 @@ class Sweep(Handle, str):
     @property
     def best(self) -> _reading.RecordedRun:
         """The best of the trials that have run to their end. Raises PlatformError if there is none."""
-        with ApiClient() as api_client:
+        with ApiClient(self._tenant) as api_client:
             view = api_client.request("GET", self._path)
             if not view.get("objective"):
                 raise PlatformError(
@@ -63,7 +64,9 @@ class Sweep(Handle, str):
                 raise PlatformError(f"{self.id} has no best trial: {why}")
             run = view["best"]["run"]
             return _trial(
-                api_client.request("GET", f"/v1/tracking/{run}"), api_client.request("GET", f"/v1/runs/{run}")
+                api_client.request("GET", f"/v1/tracking/{run}"),
+                api_client.request("GET", f"/v1/runs/{run}"),
+                self._tenant,
             )
 
     def to_dataframe(self) -> Any:
@@ -106,10 +109,10 @@ class Sweep(Handle, str):
 
     def _failure(self, view: View) -> str:
         message = f"{self.id} {view['state']}: {_counts(view)}; to use the other trials, call wait(check=False)"
-        with contextlib.suppress(PlatformError), ApiClient() as api_client:
+        with contextlib.suppress(PlatformError), ApiClient(self._tenant) as api_client:
             failed = next(self._pages(api_client, "/v1/runs", "before", state="failed"), None)
             if failed:
-                message += "\n" + Job(failed["id"])._failure(failed)
+                message += "\n" + Job(failed["id"], self._tenant)._failure(failed)
         return message
 
     def _repr_html_(self) -> Optional[str]:
@@ -119,10 +122,12 @@ class Sweep(Handle, str):
         return card
 
 
-def _trial(tracked: View, view: View) -> _reading.RecordedRun:
+def _trial(tracked: View, view: View, tenant: Optional[str]) -> _reading.RecordedRun:
     # Use the platform's status: the script cannot know that it was stopped early.
     status = "stopped early" if view["element"].get("stopped_early") else _reading.status_of(view)
-    return _reading.RecordedRun({**_reading.merged(tracked, view), "status": status}, is_whole=not tracked)
+    return _reading.RecordedRun(
+        {**_reading.merged(tracked, view), "status": status}, is_whole=not tracked, tenant=tenant
+    )
 
 
 def _rank(run: _reading.RecordedRun, objective: View) -> tuple[bool, float]:

@@ -202,9 +202,10 @@ pub fn submitted_id(submitted: &SubmitResponse) -> Result<&str, Failure> {
 pub fn print_detached(printer: &Printer, submitted: &SubmitResponse) -> Outcome {
     let id = submitted_id(submitted)?;
     printer.result(submitted, |_| id.to_owned())?;
+    let tenant = &printer.tenant_flag;
     printer.note(&match submitted.array {
-        Some(_) => format!("list the runs with: platform runs list --array {id}"),
-        None => format!("follow it with: platform logs -f {id}"),
+        Some(_) => format!("list the runs with: platform runs list --array {id}{tenant}"),
+        None => format!("follow it with: platform logs -f {id}{tenant}"),
     });
     Ok(exit::DONE)
 }

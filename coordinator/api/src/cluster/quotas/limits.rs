@@ -83,7 +83,7 @@ fn changed(before: UsageLimits, request: &UsageLimitsChange) -> Result<UsageLimi
 }
 
 /// Returns the tenant's quota as it is with `limits`.
-fn view_with(
+pub fn view_with(
     state: &State,
     tenant: &TenantName,
     pool: &PoolName,

@@ -3,6 +3,8 @@
 use super::plan::{Target, plan};
 use super::writer;
 use crate::cluster::previews::{self, run_blocking};
+use crate::cluster::quotas::limits;
+use crate::costs::budgets;
 use crate::deletion::retention;
 use crate::server::{ApiError, App, Call, IdempotencyKey, Identity};
 use axum::Json;
@@ -174,7 +176,9 @@ async fn simulate_changes(
 
     // A live copy would lack what ended runs have spent of each budget.
     let copy = app.driver.read(State::clone);
-    let command = Command::ApplySettings(ApplySettings { changes });
+    let command = Command::ApplySettings(ApplySettings {
+        changes: changes.clone(),
+    });
     let (mut effect, changed) = run_blocking(move || previews::simulate(copy, command)).await?;
     effect.revision.clone_from(&report.revision);
     if let Some(body) = effect.rejection.take() {
@@ -186,6 +190,11 @@ async fn simulate_changes(
 
     let mut replay = None;
     if let Some(changed) = changed.map(Arc::new) {
+        let blocked = changes
+            .iter()
+            .filter_map(|change| blocking_warning(&changed, change));
+        report.warnings.extend(blocked);
+
         let with_changes = move |baseline: &State| Ok(changed.replay_baseline(baseline.time_us()));
         match previews::replay_recent(app, with_changes).await {
             Ok(waits) => replay = Some(waits),
@@ -200,6 +209,23 @@ async fn simulate_changes(
         replay,
         policy,
     })
+}
+
+/// Warns of a usage limit or budget that keeps runs from starting. `state` includes the change.
+fn blocking_warning(state: &State, change: &SettingChange) -> Option<String> {
+    let problem = match change.after.as_ref()? {
+        Setting::Quota(quota) => {
+            let view = limits::view_with(state, &quota.id.tenant, &quota.id.pool, quota.limits);
+            let runs = view.oversized_runs.join(", ");
+            (!runs.is_empty()).then(|| format!("too large to start or restart: {runs}"))
+        }
+        Setting::Budget(budget) => {
+            let view = budgets::view_with_deployments(state, state.budget(&budget.name).ok()?);
+            (view.state == "stopped").then(|| "already spent, so it stops its runs".to_owned())
+        }
+        _ => None,
+    }?;
+    Some(format!("{}: {problem}", change.id))
 }
 
 /// Unlike `POST /v1/policy/test`, this accepts a policy that names tenants which do not exist yet.

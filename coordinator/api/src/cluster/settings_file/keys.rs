@@ -3,7 +3,7 @@
 //! Structs are destructured without `..`, so that a new field does not compile until it has a key.
 
 use super::policy_keys;
-use super::values::{
+use super::values::{MEMORY_OR_NONE, MILLI_OR_NONE, 
     COUNT, DURATION, EXCEPTION, FLAG, Format, HOST, MEMORY, MILLI, MONEY, ORDER, PERIOD, POOL, TAG,
     TENANT, TEXT, USER,
 };
@@ -230,9 +230,9 @@ fn quota(table: &mut impl Visitor, quota: &mut QuotaSettings) -> Visited {
             memory_mib,
             user_fair_share,
         } = limits;
-        table.optional("per_user", &MILLI, per_user_gpu_milli)?;
-        table.optional("cpus", &MILLI, cpu_milli)?;
-        table.optional("memory", &MEMORY, memory_mib)?;
+        unless_default(table, "per_user", &MILLI_OR_NONE, per_user_gpu_milli, None)?;
+        unless_default(table, "cpus", &MILLI_OR_NONE, cpu_milli, None)?;
+        unless_default(table, "memory", &MEMORY_OR_NONE, memory_mib, None)?;
         unless_default(table, "user_fair_share", &FLAG, user_fair_share, false)?;
     }
 

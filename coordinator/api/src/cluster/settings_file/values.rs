@@ -72,7 +72,11 @@ pub const TAG: Format<(String, String)> =
 pub const TIME: Format<u64> = Format::quoted(parse_time_us, |us| time_text(*us));
 
 pub const FLAG: Format<bool> = Format::bare(
-    |text| or_invalid(text.parse().ok(), text, "true, false"),
+    |text| match text {
+        "on" => Ok(true),
+        "off" => Ok(false),
+        _ => or_invalid(text.parse().ok(), text, "true, false"),
+    },
     ToString::to_string,
 );
 pub const COUNT: Format<u32> = Format::bare(
@@ -117,6 +121,14 @@ pub const BYTES: Format<u64> = Format::quoted(
 pub const MEMORY: Format<u64> = Format::quoted(
     |text| parse_size(text, MIB),
     |mib| size_text(u128::from(*mib) * MIB),
+);
+pub const MILLI_OR_NONE: Format<Option<u64>> = Format::bare(
+    |text| parse_limit(text, &MILLI),
+    |milli| milli.as_ref().map_or_else(|| quote("none"), MILLI.print),
+);
+pub const MEMORY_OR_NONE: Format<Option<u64>> = Format::quoted(
+    |text| parse_limit(text, &MEMORY),
+    |mib| mib.as_ref().map_or_else(|| "none".to_owned(), MEMORY.print),
 );
 pub const DURATION: Format<u64> = Format::quoted(parse_duration_ms, |ms| duration_text(*ms));
 pub const DURATION_OR_OFF: Format<Option<u64>> = Format::quoted(
@@ -218,6 +230,13 @@ fn parse_choice<T: Copy>(
     )
 }
 
+fn parse_limit(text: &str, amount: &Format<u64>) -> Result<Option<u64>, InvalidValue> {
+    match text {
+        "none" | "off" => Ok(None),
+        _ => (amount.parse)(text).map(Some),
+    }
+}
+
 fn parse_tag(text: &str) -> Result<(String, String), InvalidValue> {
     let (key, value) = or_invalid(text.split_once('='), text, "KEY=VALUE, such as team=nlp")?;
     Ok((key.to_owned(), value.to_owned()))
@@ -307,9 +326,9 @@ fn duration_text(ms: u64) -> String {
 }
 
 fn parse_size(text: &str, unit_bytes: u128) -> Result<u64, InvalidValue> {
-    // `G`, `GB` and `GiB` are the same, as on the command line.
+    // `G`, `GB`, `Gi` and `GiB` are the same.
     let upper = text.trim().to_ascii_uppercase();
-    let short = upper.strip_suffix("IB").or_else(|| upper.strip_suffix('B'));
+    let short = upper.strip_suffix("IB").or_else(|| upper.strip_suffix(['B', 'I']));
     let short = short
         .filter(|short| short.ends_with(char::is_alphabetic))
         .unwrap_or(&upper);
