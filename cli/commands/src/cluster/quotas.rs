@@ -4,8 +4,8 @@
 use super::{pools, tenants};
 use clap::{Args, Subcommand};
 use cli_client::{Client, parse};
-use cli_output::{Printer, amounts};
 use cli_output::failure::{Failure, Outcome, exit};
+use cli_output::{Printer, amounts};
 use platform_proto::http::{
     PoolList, QuotaList, QuotaRequest, QuotaView, TenantList, UsageLimitName, UsageLimitsChange,
 };
@@ -222,7 +222,9 @@ async fn dropped_flags(client: &Client, request: &QuotaRequest) -> Vec<String> {
     list.quotas
         .iter()
         .filter(|quota| {
-            quota.tenant == request.tenant && quota.pool == request.pool && quota.model == request.model
+            quota.tenant == request.tenant
+                && quota.pool == request.pool
+                && quota.model == request.model
         })
         .flat_map(|quota| {
             [

@@ -7,7 +7,9 @@ use cli_client::{Client, escape, parse};
 use cli_output::Printer;
 use cli_output::amounts::now_us;
 use cli_output::failure::{Failure, Outcome};
-use platform_proto::http::{NodeList, PoolList, ReservationList, ReservationRequest, ReservationView};
+use platform_proto::http::{
+    NodeList, PoolList, ReservationList, ReservationRequest, ReservationView,
+};
 use platform_spec::Zone;
 
 const PATH: &str = "/v1/reservations";
@@ -34,7 +36,9 @@ Examples:
   platform reservations create bios --nodes a,b --from 1h --until 3h --dry-run
 
   platform reservations create paper --tenant nlp --gpus 8 --from 2d --until 5d")]
-    #[command(override_usage = "platform reservations create [OPTIONS] NAME --from TIME --until TIME")]
+    #[command(
+        override_usage = "platform reservations create [OPTIONS] NAME --from TIME --until TIME"
+    )]
     Create(Box<CreateArgs>),
     /// Cancel a reservation or end it early; its runs continue
     Delete {
@@ -72,7 +76,12 @@ pub struct CreateArgs {
     #[arg(long, value_name = "POOL", conflicts_with = "nodes")]
     pool: Option<String>,
     /// Model of those GPUs, such as A100
-    #[arg(long, value_name = "MODEL", requires = "gpus", conflicts_with = "nodes")]
+    #[arg(
+        long,
+        value_name = "MODEL",
+        requires = "gpus",
+        conflicts_with = "nodes"
+    )]
     gpu_model: Option<String>,
     /// Note that every user can read
     #[arg(long, value_name = "TEXT")]

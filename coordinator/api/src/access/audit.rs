@@ -112,7 +112,10 @@ pub async fn page(
 
 /// Whether an entry's detail may quote a command line, a program's error, or a URL with a credential in its query.
 fn is_sensitive(entry: &AuditEntry) -> bool {
-    let has_query = |text: &str| text.split_once("://").is_some_and(|(_, rest)| rest.contains('?'));
+    let has_query = |text: &str| {
+        text.split_once("://")
+            .is_some_and(|(_, rest)| rest.contains('?'))
+    };
     // Old details are not JSON, so search for the field's name.
     match entry.action.as_str() {
         "run.enter" => true,

@@ -50,11 +50,16 @@ impl CostQuery {
             identity.require_tenant(&tenant)?;
         }
 
-        if app.driver.read(|state| state.tenants().get(&tenant).is_none()) {
+        if app
+            .driver
+            .read(|state| state.tenants().get(&tenant).is_none())
+        {
             return Err(ApiError::not_found(format!("no tenant `{tenant}`")));
         }
 
-        let mut descendants = app.driver.read(|state| state.tenants().descendants(&tenant));
+        let mut descendants = app
+            .driver
+            .read(|state| state.tenants().descendants(&tenant));
         descendants.retain(|below| identity.may_see(below));
         identity.descendants = descendants;
         identity.tenant = tenant;

@@ -91,9 +91,11 @@ impl App {
 fn require_no_budget(state: &State, identity: &Identity) -> Result<(), ApiError> {
     let limits = state.limits_of_token(&identity.token);
     match limits.iter().find(|id| state.budget(id).is_ok()) {
-        Some(id) => Err(ApiError::forbidden(format!("{id} has a budget, so it cannot deploy to production"))
-            .allowed("--staging")
-            .hint("production keeps running when a budget is spent; use a token without --budget")),
+        Some(id) => Err(ApiError::forbidden(format!(
+            "{id} has a budget, so it cannot deploy to production"
+        ))
+        .allowed("--staging")
+        .hint("production keeps running when a budget is spent; use a token without --budget")),
         None => Ok(()),
     }
 }

@@ -49,7 +49,10 @@ impl State {
     }
 
     /// Returns the releases of the deployments whose replicas move.
-    pub fn moved_releases<'a>(&'a self, active: &'a ReplicaMove) -> impl Iterator<Item = &'a Release> {
+    pub fn moved_releases<'a>(
+        &'a self,
+        active: &'a ReplicaMove,
+    ) -> impl Iterator<Item = &'a Release> {
         let models: BTreeSet<&ModelName> = active.replicas.values().collect();
         models
             .into_iter()

@@ -3,7 +3,8 @@
 use coordinator_admission::releases::{Goal, ReleaseSpec, ServiceSpec, replica_memory_mib};
 use platform_spec::services::Health;
 use platform_spec::{
-    DeploymentAccess, ModelName, NodeName, PoolName, RunId, TenantName, TokenLimits, UserName, WorkloadSpec, tenant_of,
+    DeploymentAccess, ModelName, NodeName, PoolName, RunId, TenantName, TokenLimits, UserName,
+    WorkloadSpec, tenant_of,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

@@ -256,7 +256,11 @@ impl Queues {
     }
 
     /// Like [`Self::ahead`], but only in the queues for which `counts` holds. They must include the run's own.
-    pub(crate) fn ahead_among(&self, run: &Run, counts: impl Fn(&ShapeQueue) -> bool) -> Option<u64> {
+    pub(crate) fn ahead_among(
+        &self,
+        run: &Run,
+        counts: impl Fn(&ShapeQueue) -> bool,
+    ) -> Option<u64> {
         let position = self.position(run.id)?;
         let queues = self.first_pool_queues(run)?.values();
         Some(count_ahead(queues.filter(|queue| counts(queue)), position))

@@ -96,9 +96,13 @@ impl State {
             .as_ref()
             .map_or(user, |spender| &spender.person);
         let standings = self.user_standings(spec, tenant, person);
-        self.derived
-            .queues
-            .ahead_of_new((&name, tenant), (spec, position), person, &standings, |queue| !self.passes_queue(spec, tenant, queue))
+        self.derived.queues.ahead_of_new(
+            (&name, tenant),
+            (spec, position),
+            person,
+            &standings,
+            |queue| !self.passes_queue(spec, tenant, queue),
+        )
     }
 }
 

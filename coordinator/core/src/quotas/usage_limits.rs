@@ -125,13 +125,17 @@ impl State {
     pub fn counts_towards(&self, holder: &Run, limit: &ExceededLimit) -> bool {
         let is_in_scope = match &limit.owner {
             LimitOwner::Token(id) => limited_tokens(&holder.spec).any(|token| token == id),
-            LimitOwner::Tenant(tenant, pool) => holder.last_pool() == Some(pool) && self.is_in_subtree(&holder.tenant, tenant),
+            LimitOwner::Tenant(tenant, pool) => {
+                holder.last_pool() == Some(pool) && self.is_in_subtree(&holder.tenant, tenant)
+            }
         };
 
         let usage = Usage::of(&holder.spec);
         is_in_scope
             && match limit.excess.kind {
-                LimitKind::UserGpus => usage.user_gpu_milli > 0 && limit.person.as_ref() == Some(holder.person()),
+                LimitKind::UserGpus => {
+                    usage.user_gpu_milli > 0 && limit.person.as_ref() == Some(holder.person())
+                }
                 LimitKind::TokenGpus => holder.held_milli() > 0,
                 LimitKind::Cpus => usage.cpu_milli > 0,
                 LimitKind::Memory => usage.memory_mib > 0,
@@ -140,16 +144,28 @@ impl State {
 
     /// Counts the tenant's runs that go before a queued run, without those that it passes because they are at a limit.
     pub fn runs_ahead(&self, run: &Run) -> Option<u64> {
-        self.derived.queues.ahead_among(run, |queue| !self.passes_queue(&run.spec, &run.tenant, queue))
+        self.derived.queues.ahead_among(run, |queue| {
+            !self.passes_queue(&run.spec, &run.tenant, queue)
+        })
     }
 
     /// Whether a usage limit blocks all runs of `queue`, and none blocks `spec`.
-    pub(crate) fn passes_queue(&self, spec: &WorkloadSpec, tenant: &TenantName, queue: &ShapeQueue) -> bool {
+    pub(crate) fn passes_queue(
+        &self,
+        spec: &WorkloadSpec,
+        tenant: &TenantName,
+        queue: &ShapeQueue,
+    ) -> bool {
         let is_blocked = |spec: &WorkloadSpec| {
             let pool = spec.pool.as_ref();
-            pool.is_some_and(|pool| self.exceeded_usage_limit_for(spec, tenant, None, pool).is_some())
+            pool.is_some_and(|pool| {
+                self.exceeded_usage_limit_for(spec, tenant, None, pool)
+                    .is_some()
+            })
         };
-        let first = queue.first().and_then(|position| self.runs.get(&position.run()));
+        let first = queue
+            .first()
+            .and_then(|position| self.runs.get(&position.run()));
         first.is_some_and(|run| is_blocked(&run.spec)) && !is_blocked(spec)
     }
 

@@ -33,7 +33,10 @@ impl State {
         }
 
         let mut filled = BTreeMap::new();
-        replicas.retain(|run| self.take_room_outside(reservation, run, &mut filled).is_none());
+        replicas.retain(|run| {
+            self.take_room_outside(reservation, run, &mut filled)
+                .is_none()
+        });
         if !replicas.is_empty() {
             warnings.push(format!(
                 "there is now no free room elsewhere for replica {}; a replica that is not replaced in time is stopped",
@@ -254,19 +257,24 @@ impl State {
                 format!("the quota of {tenant}: above it, runs with --no-preempt wait")
             }
         };
-        Some(format!(
-            "the GPUs reserved {dimension} exceed {obstacle}"
-        ))
+        Some(format!("the GPUs reserved {dimension} exceed {obstacle}"))
     }
 
     /// Finds free room for a replica outside the reservation. `filled` has the nodes that earlier replicas have taken.
-    fn take_room_outside(&self, reservation: &AdvanceReservation, run: &Run, filled: &mut BTreeMap<NodeName, Node>) -> Option<()> {
+    fn take_room_outside(
+        &self,
+        reservation: &AdvanceReservation,
+        run: &Run,
+        filled: &mut BTreeMap<NodeName, Node>,
+    ) -> Option<()> {
         let pool = run.last_pool()?;
         let demand = self.demand_in(pool, &run.spec);
         let part_outside = |node: &Node| {
             let name = &node.description.name;
             let node = filled.get(name).unwrap_or(node);
-            let mut node = self.node_as_seen_by(node, run, reservation.from_us)?.into_owned();
+            let mut node = self
+                .node_as_seen_by(node, run, reservation.from_us)?
+                .into_owned();
             for (device, grants) in node.description.devices.iter().zip(&mut node.devices) {
                 grants.is_withheld |= reservation.has_device(name, &device.id);
             }
@@ -278,10 +286,18 @@ impl State {
             .filter_map(part_outside)
             .find(|node| fits_now(node, &demand).is_ok())?;
 
-        let key = RankKey { run: run.id, attempt: run.next_attempt(), member: 0 };
+        let key = RankKey {
+            run: run.id,
+            attempt: run.next_attempt(),
+            member: 0,
+        };
         let devices = node.description.devices.iter().zip(&mut node.devices);
         let free = devices.filter(|(device, grants)| {
-            demand.accepts(&device.model) && grants.fits(demand.grant_on(device.memory_mib), demand.allocatable_memory(device.memory_mib))
+            demand.accepts(&device.model)
+                && grants.fits(
+                    demand.grant_on(device.memory_mib),
+                    demand.allocatable_memory(device.memory_mib),
+                )
         });
         for (device, grants) in free.take(demand.devices as usize) {
             grants.add(key, demand.grant_on(device.memory_mib));

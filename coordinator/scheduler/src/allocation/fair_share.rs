@@ -261,5 +261,8 @@ fn weight_milli(tenant: &Tenant) -> u64 {
 
 /// Returns a borrower's fair-share score before it is divided by the weight.
 pub fn borrowing_score(used_milli: u64, recent_milli: u64, quota_milli: u64) -> u64 {
-    weighted_usage(used_milli.saturating_sub(quota_milli), recent_milli.saturating_sub(quota_milli))
+    weighted_usage(
+        used_milli.saturating_sub(quota_milli),
+        recent_milli.saturating_sub(quota_milli),
+    )
 }

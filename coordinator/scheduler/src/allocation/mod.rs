@@ -9,7 +9,7 @@ mod tenant_cursor;
 mod tenant_order;
 mod usage_limits;
 
+pub(crate) use fair_share::borrowing_score;
 pub(crate) use fair_share::{Phase, PlannedUsage, ShareKey};
 pub(crate) use nominations::Nomination;
 pub(crate) use pass::Pass;
-pub(crate) use fair_share::borrowing_score;

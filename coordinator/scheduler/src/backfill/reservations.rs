@@ -105,7 +105,8 @@ impl<'a> Reserver<'a> {
         is_available: impl Fn(&NodeName) -> bool,
     ) -> Option<Reservation> {
         // With quotas per GPU model, `guaranteed` can be false for a run within its quota.
-        let is_owner = || demand.only_model.is_some() && self.state.is_within_quota(run, demand, |_, _| 0);
+        let is_owner =
+            || demand.only_model.is_some() && self.state.is_within_quota(run, demand, |_, _| 0);
         let may_drain = guaranteed || is_owner() || self.may_borrower_drain(run, reserved);
         if !may_drain && reserved.len() + self.declined >= MAX_RESERVATIONS {
             return None;
@@ -136,7 +137,12 @@ impl<'a> Reserver<'a> {
     /// Returns whether a borrower may reserve nodes whose runs have no time limit. Such nodes stay partly idle for an
     /// unknown time, and a few of them hold all the gaps in which small runs could start. So borrowers take turns.
     fn may_borrower_drain(&self, run: &Run, reserved: &[Reservation]) -> bool {
-        let Some(pool) = run.spec.pool.as_ref().and_then(|name| self.state.pools().get(name)) else {
+        let Some(pool) = run
+            .spec
+            .pool
+            .as_ref()
+            .and_then(|name| self.state.pools().get(name))
+        else {
             return true;
         };
 

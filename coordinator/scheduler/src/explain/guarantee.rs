@@ -11,12 +11,21 @@ use platform_spec::{RankDemand, RunId};
 const MAX_LISTED: usize = 8;
 
 /// Explains a run for which replicas move. For any other run, adds to `reasons` what the move keeps from it.
-pub(super) fn explain_move(state: &State, run: &Run, reasons: &mut Vec<String>) -> Option<WaitReason> {
+pub(super) fn explain_move(
+    state: &State,
+    run: &Run,
+    reasons: &mut Vec<String>,
+) -> Option<WaitReason> {
     let pool = run.spec.pool.as_ref()?;
     let active = state.replica_move(pool)?;
     let nodes = list(active.nodes.iter().map(ToString::to_string).collect());
 
-    let is_live = |id: &RunId| state.runs().get(id).is_some_and(|replica| !replica.is_ended());
+    let is_live = |id: &RunId| {
+        state
+            .runs()
+            .get(id)
+            .is_some_and(|replica| !replica.is_ended())
+    };
     let closed = state.nodes_closed_by_move(run, pool);
     if active.run == run.id && (active.replicas.keys().any(is_live) || !closed.is_empty()) {
         let replicas = list(active.replicas.keys().map(RunId::to_string).collect());
@@ -24,7 +33,10 @@ pub(super) fn explain_move(state: &State, run: &Run, reasons: &mut Vec<String>) 
             tier: WaitKind::WaitingForCapacity,
             summary: format!("replicas are moving to other nodes for this run: {replicas}"),
             reasons: vec![format!("kept free for it: {nodes}")],
-            hint: Some("it starts once their replacements are ready and their open requests have ended".to_owned()),
+            hint: Some(
+                "it starts once their replacements are ready and their open requests have ended"
+                    .to_owned(),
+            ),
         });
     }
 
@@ -60,10 +72,12 @@ pub(super) fn describe_obstacles(state: &State, run: &Run) -> Option<String> {
         };
         let chosen = search.for_all_ranks(&search.rank(state.nodes().values()))?;
         let described = chosen.iter().flat_map(|obstacles| {
-            obstacles
-                .fixed
-                .iter()
-                .map(|other| (other.spec.serving.is_some(), describe(other, obstacles.node, demand)))
+            obstacles.fixed.iter().map(|other| {
+                (
+                    other.spec.serving.is_some(),
+                    describe(other, obstacles.node, demand),
+                )
+            })
         });
         Some(described.collect::<Vec<_>>())
     };

@@ -40,8 +40,14 @@ enum Bottleneck<'a> {
 pub fn of(state: &State, run: &Run) -> (Vec<BlockingRun>, u64) {
     let pool = run.spec.pool.as_ref();
     if let Some(limit) = pool.and_then(|pool| state.exceeded_usage_limit(run, pool)) {
-        let holders = state.active_runs().filter(|holder| state.counts_towards(holder, &limit));
-        return earliest(holders.map(|holder| (end_bound(holder), holder.held_milli(), holder)).collect());
+        let holders = state
+            .active_runs()
+            .filter(|holder| state.counts_towards(holder, &limit));
+        return earliest(
+            holders
+                .map(|holder| (end_bound(holder), holder.held_milli(), holder))
+                .collect(),
+        );
     }
 
     // In a provisioned pool, even a run without GPUs takes a whole node.

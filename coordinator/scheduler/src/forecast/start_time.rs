@@ -219,7 +219,10 @@ fn end_if_active(dry_run: &mut DryRun, id: RunId, attempt: u32) {
 /// Predicts an active run's end time in `scenario`.
 fn end_us(run: &Run, durations: &Durations, now_us: u64, scenario: Scenario) -> Option<u64> {
     // A replica does not end by itself, and one that stops first finishes its requests.
-    let is_replica = run.spec.serving.is_some_and(|serving| serving.part == ServingRole::Replica);
+    let is_replica = run
+        .spec
+        .serving
+        .is_some_and(|serving| serving.part == ServingRole::Replica);
     if is_replica && (scenario == Scenario::Late || run.stop_reason().is_none()) {
         return None;
     }

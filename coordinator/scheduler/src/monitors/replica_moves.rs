@@ -197,20 +197,28 @@ impl<'a> SpareRoom<'a> {
         let state = self.state;
         let is_production = replica.spec.precedence().is_some();
         // At full quota, one of several replicas stops first and so frees quota for its replacement.
-        let can_stop_first = state.release_of_replica(replica).is_some_and(|release| release.runs.len() > 1);
-        let gets_first_call = is_production && (can_stop_first || CommittedQuota::without(state, |_| false).try_add(replica, 1));
+        let can_stop_first = state
+            .release_of_replica(replica)
+            .is_some_and(|release| release.runs.len() > 1);
+        let gets_first_call = is_production
+            && (can_stop_first || CommittedQuota::without(state, |_| false).try_add(replica, 1));
 
         let milli = replica.spec.gpu_milli();
         let freed_milli = if can_stop_first { milli } else { 0 };
         let used = |name: &TenantName| {
-            let own_milli = if state.is_in_subtree(&replica.tenant, name) { freed_milli } else { 0 };
+            let own_milli = if state.is_in_subtree(&replica.tenant, name) {
+                freed_milli
+            } else {
+                0
+            };
             state.used_milli(name, self.pool).saturating_sub(own_milli)
         };
-        let may_start = match quotas::quota_status(state.tenants(), self.pool, &replica.tenant, milli, used) {
-            QuotaStatus::Guaranteed => true,
-            QuotaStatus::Borrows { .. } => is_production,
-            QuotaStatus::OverLimit { .. } => gets_first_call,
-        };
+        let may_start =
+            match quotas::quota_status(state.tenants(), self.pool, &replica.tenant, milli, used) {
+                QuotaStatus::Guaranteed => true,
+                QuotaStatus::Borrows { .. } => is_production,
+                QuotaStatus::OverLimit { .. } => gets_first_call,
+            };
 
         // A staged replica preempts like any other run.
         let may_preempt = gets_first_call || !is_production;
@@ -329,7 +337,9 @@ fn lacks_replacement(state: &State, active: &ReplicaMove, now_us: u64) -> bool {
         }
         for run in release.runs.iter().filter_map(|id| state.runs().get(id)) {
             let is_back = run.submitted_us >= active.since_us
-                && run.live_ranks().any(|rank| active.nodes.contains(&rank.node));
+                && run
+                    .live_ranks()
+                    .any(|rank| active.nodes.contains(&rank.node));
             if is_back {
                 return true;
             }

@@ -31,7 +31,13 @@ pub struct Restraint<'a> {
 
 impl<'a> Restraint<'a> {
     /// Returns `None` if neither rule applies. `is_oldest` says that no blocked run of the pool was submitted earlier.
-    pub fn of(state: &'a State, pool: &'a PoolName, run: &'a Run, is_oldest: bool, now_us: u64) -> Option<Self> {
+    pub fn of(
+        state: &'a State,
+        pool: &'a PoolName,
+        run: &'a Run,
+        is_oldest: bool,
+        now_us: u64,
+    ) -> Option<Self> {
         if state.time_sharing_bound(pool).is_some() || run.spec.precedence().is_some() {
             return None;
         }
@@ -55,8 +61,14 @@ impl<'a> Restraint<'a> {
 
     /// Returns how many milli-GPUs `borrower` can lose before it would come first in the queue. Like the queue, this
     /// compares the two branches just below their common ancestor.
-    pub fn spare_milli(&self, borrower: &TenantName, used_milli: impl Fn(&TenantName) -> u64) -> u64 {
-        let branches = self.branch(&self.run.tenant, borrower).zip(self.branch(borrower, &self.run.tenant));
+    pub fn spare_milli(
+        &self,
+        borrower: &TenantName,
+        used_milli: impl Fn(&TenantName) -> u64,
+    ) -> u64 {
+        let branches = self
+            .branch(&self.run.tenant, borrower)
+            .zip(self.branch(borrower, &self.run.tenant));
         let Some((own, other)) = branches else {
             return 0;
         };
@@ -65,7 +77,9 @@ impl<'a> Restraint<'a> {
             borrowing_score(
                 used_milli(&tenant.name).saturating_add(added_milli),
                 self.state.recent_milli(&tenant.name, self.pool),
-                tenant.quota(self.pool.into()).map_or(0, |quota| quota.quota_milli),
+                tenant
+                    .quota(self.pool.into())
+                    .map_or(0, |quota| quota.quota_milli),
             )
         };
         let equal_score = score(own, self.run.spec.gpu_milli())
@@ -78,7 +92,9 @@ impl<'a> Restraint<'a> {
     fn branch(&self, tenant: &TenantName, other: &TenantName) -> Option<&'a Tenant> {
         let tenants = self.state.tenants();
         tenant_and_ancestors(tenants, tenant)
-            .take_while(|own| tenant_and_ancestors(tenants, other).all(|above| above.name != own.name))
+            .take_while(|own| {
+                tenant_and_ancestors(tenants, other).all(|above| above.name != own.name)
+            })
             .last()
     }
 
@@ -86,6 +102,7 @@ impl<'a> Restraint<'a> {
     pub fn justifies_loss_of(&self, victim: &Run) -> bool {
         let unprotected = u128::from(victim.spec.gpu_milli()) * u128::from(MAX_UNPROTECTED_US);
         let waited = u128::from(self.run.spec.gpu_milli()) * u128::from(self.waited_us);
-        self.overdue_at_us().is_none() || victim.unsaved_work(self.now_us) <= unprotected.max(waited)
+        self.overdue_at_us().is_none()
+            || victim.unsaved_work(self.now_us) <= unprotected.max(waited)
     }
 }

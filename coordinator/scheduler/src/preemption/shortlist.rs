@@ -184,13 +184,19 @@ impl NodeSearch<'_> {
     fn lacks_checkpoint(&self, occupant: &Occupant) -> bool {
         let is_time_slice = match self.rules[occupant.tenant] {
             Some(VictimRule::Own { priority, .. }) => occupant.priority == priority,
-            Some(VictimRule::FairShare { spare, .. }) => Some(occupant.held_milli) > spare.above_share_milli,
+            Some(VictimRule::FairShare { spare, .. }) => {
+                Some(occupant.held_milli) > spare.above_share_milli
+            }
             _ => false,
         };
         is_time_slice
             && occupant.held_milli > 0
             && self.state.rules() >= CHECKPOINTS_LEVEL
-            && !self.state.runs().get(&occupant.run).is_some_and(Run::is_restartable)
+            && !self
+                .state
+                .runs()
+                .get(&occupant.run)
+                .is_some_and(Run::is_restartable)
     }
 
     /// Returns the total milli-GPUs of these runs that the rules allow preempting.

@@ -80,8 +80,16 @@ impl<'a> VictimSearch<'a> {
         self.seeks_fair_share = self.is_below_fair_share();
         if self.seeks_fair_share {
             let is_oldest = self.context.oldest == Some(self.run.id);
-            self.restraint = Restraint::of(self.state, self.pool, self.run, is_oldest, self.order.now_us);
-            self.replan_at_us = self.restraint.and_then(|restraint| restraint.overdue_at_us());
+            self.restraint = Restraint::of(
+                self.state,
+                self.pool,
+                self.run,
+                is_oldest,
+                self.order.now_us,
+            );
+            self.replan_at_us = self
+                .restraint
+                .and_then(|restraint| restraint.overdue_at_us());
         }
         self.rules = self.rules();
         self.add_host_borrowers();
@@ -214,7 +222,9 @@ impl<'a> VictimSearch<'a> {
             } else if may_share && self.run.spec.preemptible {
                 let mut spare = spare();
                 if spare.above_share_milli > Some(0) {
-                    spare.above_share_milli = spare.above_share_milli.min(Some(self.spare_by_score(tenant)));
+                    spare.above_share_milli = spare
+                        .above_share_milli
+                        .min(Some(self.spare_by_score(tenant)));
                 }
                 let max_milli = level
                     .and(passable)
@@ -251,7 +261,8 @@ impl<'a> VictimSearch<'a> {
 
     fn spare_by_score(&self, borrower: &TenantName) -> u64 {
         let used = |name: &TenantName| self.used_after(self.pool.into(), name);
-        self.restraint.map_or(u64::MAX, |restraint| restraint.spare_milli(borrower, used))
+        self.restraint
+            .map_or(u64::MAX, |restraint| restraint.spare_milli(borrower, used))
     }
 
     fn own_rule(&self, level: Option<u32>) -> Option<VictimRule> {
@@ -469,7 +480,9 @@ impl<'a> VictimSearch<'a> {
         match reason {
             Some(StopReason::FairShare { .. } | StopReason::TimeSlice { .. }) => {
                 self.context.fair_share.is_some()
-                    && self.restraint.is_none_or(|restraint| restraint.justifies_loss_of(victim))
+                    && self
+                        .restraint
+                        .is_none_or(|restraint| restraint.justifies_loss_of(victim))
                     && victim.held_milli() <= self.spare_by_score(&victim.tenant)
             }
             reason => reason.is_some(),

@@ -218,7 +218,11 @@ fn borrowers_take_turns_to_reserve_nodes_without_a_time_limit() {
         assert_eq!(reservations(&world).len(), expected);
 
         world.now_us += 14 * 24 * 60 * MINUTE_US;
-        assert_eq!(reservations(&world).len(), 2, "nobody waits for a turn forever");
+        assert_eq!(
+            reservations(&world).len(),
+            2,
+            "nobody waits for a turn forever"
+        );
     }
 }
 

@@ -107,7 +107,13 @@ fn run_that_started_after_a_long_wait_is_not_the_first_victim() {
     let (mut world, guests) = lent_to_guests();
     let waited = world.submit_for("guests", gpus(1));
     world.now_us += 10 * HOUR_US;
-    let urgent = world.submit_for("guests", WorkloadSpec { priority: 1, ..gpus(1) });
+    let urgent = world.submit_for(
+        "guests",
+        WorkloadSpec {
+            priority: 1,
+            ..gpus(1)
+        },
+    );
     for (ended, next) in [(guests[0], urgent), (guests[1], waited)] {
         world.end(ended, 0, EndKind::Exited { code: 0 });
         assert_eq!(world.plan_and_place(), [next]);

@@ -190,7 +190,10 @@ fn least_attained_order_shortens_waits_only_with_checkpoints() {
 #[test]
 fn replica_of_a_service_is_replayed() {
     let mut replica = past_run(1, "nlp", 1, 5, 100);
-    replica.spec.launch.http = Some(Box::new(platform_spec::services::HttpServer { port: Some(8000), health: None }));
+    replica.spec.launch.http = Some(Box::new(platform_spec::services::HttpServer {
+        port: Some(8000),
+        health: None,
+    }));
 
     let replayed = play(&history(vec![replica], 200), initial_state(1));
     assert_eq!(starts(&replayed), [[5]]);

@@ -103,7 +103,11 @@ async fn limited_token_cannot_spend_outside_its_limits() {
             "/v1/deployments/churn/scale".to_owned(),
             json!({"version": 1, "replicas": 3}),
         ),
-        ("POST", "/v1/deployments".to_owned(), json!({"model": "churn", "tags": {"team": PRIVATE}})),
+        (
+            "POST",
+            "/v1/deployments".to_owned(),
+            json!({"model": "churn", "tags": {"team": PRIVATE}}),
+        ),
         ("DELETE", format!("/v1/budgets/{id}"), json!({})),
     ] {
         let (status, text) = platform

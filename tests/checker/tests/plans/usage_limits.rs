@@ -227,9 +227,17 @@ fn token_at_its_limit_waits_for_its_own_runs_and_is_ahead_of_nobody() {
     assert_eq!(place(&mut world), [ci[0], own[0]]);
 
     let state = &world.state;
-    assert_eq!([own[1], ci[2]].map(|run| state.runs_ahead(world.run(run))), [Some(0), Some(1)]);
-    let limit = state.exceeded_usage_limit(world.run(ci[1]), &pool_name("default")).unwrap();
-    assert_eq!([ci[0], own[0]].map(|run| state.counts_towards(world.run(run), &limit)), [true, false]);
+    assert_eq!(
+        [own[1], ci[2]].map(|run| state.runs_ahead(world.run(run))),
+        [Some(0), Some(1)]
+    );
+    let limit = state
+        .exceeded_usage_limit(world.run(ci[1]), &pool_name("default"))
+        .unwrap();
+    assert_eq!(
+        [ci[0], own[0]].map(|run| state.counts_towards(world.run(run), &limit)),
+        [true, false]
+    );
 }
 
 #[test]

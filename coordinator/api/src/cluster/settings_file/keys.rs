@@ -3,9 +3,9 @@
 //! Structs are destructured without `..`, so that a new field does not compile until it has a key.
 
 use super::policy_keys;
-use super::values::{MEMORY_OR_NONE, MILLI_OR_NONE, 
-    COUNT, DURATION, EXCEPTION, FLAG, Format, HOST, MEMORY, MILLI, MONEY, ORDER, PERIOD, POOL, TAG,
-    TENANT, TEXT, USER,
+use super::values::{
+    COUNT, DURATION, EXCEPTION, FLAG, Format, HOST, MEMORY, MEMORY_OR_NONE, MILLI, MILLI_OR_NONE,
+    MONEY, ORDER, PERIOD, POOL, TAG, TENANT, TEXT, USER,
 };
 use super::visitor::{Visited, Visitor};
 use crate::provisioning::convert::DEFAULT_IDLE_TIMEOUT_MS;

@@ -328,7 +328,9 @@ fn duration_text(ms: u64) -> String {
 fn parse_size(text: &str, unit_bytes: u128) -> Result<u64, InvalidValue> {
     // `G`, `GB`, `Gi` and `GiB` are the same.
     let upper = text.trim().to_ascii_uppercase();
-    let short = upper.strip_suffix("IB").or_else(|| upper.strip_suffix(['B', 'I']));
+    let short = upper
+        .strip_suffix("IB")
+        .or_else(|| upper.strip_suffix(['B', 'I']));
     let short = short
         .filter(|short| short.ends_with(char::is_alphabetic))
         .unwrap_or(&upper);

@@ -275,7 +275,8 @@ fn replica_that_stopped_first_returns_if_its_replacement_crashes() {
     let mut cluster = serving(FEATURE_LEVEL, Some(4));
     cluster.replicas_crash = true;
     let run = cluster.world.submit_for(OWNER, gpus(8));
-    let has_crashed = |cluster: &Cluster| cluster.world.state.deployments()["shop"].releases[&1].unready_ends > 0;
+    let has_crashed =
+        |cluster: &Cluster| cluster.world.state.deployments()["shop"].releases[&1].unready_ends > 0;
     assert!((0..STEPS).any(|_| cluster.advance(1).is_ok() && has_crashed(&cluster)));
 
     cluster.replicas_crash = false;
@@ -291,27 +292,33 @@ fn restart_spreads_replicas_that_have_moved_together() {
     min_ready_until_start(&mut cluster, run);
     cluster.world.cancel(run);
 
-    cluster.world.accept(Command::Restart(commands::Restart { model: "shop".parse().unwrap(), version: 1, reason: None }));
+    cluster.world.accept(Command::Restart(commands::Restart {
+        model: "shop".parse().unwrap(),
+        version: 1,
+        reason: None,
+    }));
     cluster.advance(4).unwrap();
     assert_eq!(ready_replicas(&cluster), [2, 2]);
 }
 
 #[test]
 fn staged_replicas_move_at_full_quota_or_among_borrowers() {
- for (quota, borrowers, min_ready) in [(4, 0, 3), (6, 12, 4)] {
- let mut cluster = cluster(FEATURE_LEVEL, 2, quota, None);
-    let mut command = deploy("ads", "shop", 4);
-    if let Command::Deploy(deploy) = &mut command {
-        deploy.request.goal = Goal::Staging;
-    }
-    cluster.world.accept(command);
-    cluster.advance(4).unwrap();
- for _ in 0..borrowers { cluster.world.submit_for("interns", gpus(1)); }
- cluster.advance(3).unwrap();
+    for (quota, borrowers, min_ready) in [(4, 0, 3), (6, 12, 4)] {
+        let mut cluster = cluster(FEATURE_LEVEL, 2, quota, None);
+        let mut command = deploy("ads", "shop", 4);
+        if let Command::Deploy(deploy) = &mut command {
+            deploy.request.goal = Goal::Staging;
+        }
+        cluster.world.accept(command);
+        cluster.advance(4).unwrap();
+        for _ in 0..borrowers {
+            cluster.world.submit_for("interns", gpus(1));
+        }
+        cluster.advance(3).unwrap();
 
-    let run = cluster.world.submit_for(OWNER, gpus(8));
-    assert_eq!(min_ready_until_start(&mut cluster, run), min_ready);
-}
+        let run = cluster.world.submit_for(OWNER, gpus(8));
+        assert_eq!(min_ready_until_start(&mut cluster, run), min_ready);
+    }
 }
 
 #[test]
@@ -319,11 +326,23 @@ fn replacement_avoids_the_old_replicas_nodes_after_a_crash() {
     let mut cluster = cluster(FEATURE_LEVEL, 4, 4, None);
     cluster.world.accept(deploy("ads", "shop", 2));
     cluster.advance(4).unwrap();
-    let nodes = |cluster: &Cluster| Vec::from_iter(cluster.world.state.active_runs().map(|run| run.attempts[0].members[0].node.clone()));
+    let nodes = |cluster: &Cluster| {
+        Vec::from_iter(
+            cluster
+                .world
+                .state
+                .active_runs()
+                .map(|run| run.attempts[0].members[0].node.clone()),
+        )
+    };
     let old = nodes(&cluster);
 
     cluster.replicas_crash = true;
-    cluster.world.accept(Command::Restart(commands::Restart { model: "shop".parse().unwrap(), version: 1, reason: None }));
+    cluster.world.accept(Command::Restart(commands::Restart {
+        model: "shop".parse().unwrap(),
+        version: 1,
+        reason: None,
+    }));
     cluster.advance(2).unwrap();
     cluster.replicas_crash = false;
     cluster.advance(10).unwrap();
