@@ -70,6 +70,9 @@ struct Head<'a> {
     queue: usize,
     /// The run's person and their indexed key, if the queue is split by person.
     user: Option<(&'a UserName, &'a OrderKey)>,
+    /// Whether the head stands for the person's run after `key`. Few people get a second turn in one plan, so that run
+    /// is looked up only when the head reaches the front.
+    is_passed: bool,
 }
 
 impl<'a> QueueCursor<'a> {
@@ -81,11 +84,13 @@ impl<'a> QueueCursor<'a> {
                 None => Unread::Runs(queue.iter()),
             },
         };
+        let capacity = queues.size_hint().1.unwrap_or(0);
         let mut cursor = Self {
-            queues: queues.map(source).collect(),
-            heads: BinaryHeap::new(),
+            queues: Vec::with_capacity(capacity),
+            heads: BinaryHeap::with_capacity(capacity + 2),
             deferred: Vec::new(),
         };
+        cursor.queues.extend(queues.map(source));
 
         for queue in 0..cursor.queues.len() {
             cursor.read(queue);
@@ -106,6 +111,7 @@ impl<'a> QueueCursor<'a> {
                         let key = OrderKey::new(head.key.position, share);
                         self.heads.push(Reverse(Head { key, ..head }));
                     }
+                    _ if head.is_passed => self.read_next_of_user(),
                     _ => return Some(head.key.position),
                 },
             }
@@ -114,6 +120,16 @@ impl<'a> QueueCursor<'a> {
 
     /// Moves past the current run.
     pub fn advance(&mut self) {
+        if let Some(head) = self.pop().filter(|head| head.user.is_some()) {
+            self.heads.push(Reverse(Head {
+                is_passed: true,
+                ..head
+            }));
+        }
+    }
+
+    /// Replaces the first head with the next run of its person.
+    fn read_next_of_user(&mut self) {
         if let Some(head) = self.pop()
             && let Some((person, users)) = self.user_of(&head)
             && let Some(queue) = users.by_user.get(person)
@@ -123,7 +139,11 @@ impl<'a> QueueCursor<'a> {
                 .next()
         {
             let key = OrderKey::new(*next, head.key.share);
-            self.heads.push(Reverse(Head { key, ..head }));
+            self.heads.push(Reverse(Head {
+                key,
+                is_passed: false,
+                ..head
+            }));
         }
     }
 
@@ -167,7 +187,7 @@ impl<'a> QueueCursor<'a> {
             && head.key.position != position
         {
             if head.user.is_some_and(|(other, _)| other == person) {
-                self.advance();
+                self.read_next_of_user();
             } else {
                 self.skip_user();
             }
@@ -211,7 +231,7 @@ impl<'a> QueueCursor<'a> {
     /// Removes the first head. If it came directly from the index, its successor there takes its place.
     fn pop(&mut self) -> Option<Head<'a>> {
         let Reverse(head) = self.heads.pop()?;
-        if head.user.is_none_or(|(_, indexed)| *indexed == head.key) {
+        if !head.is_passed && head.user.is_none_or(|(_, indexed)| *indexed == head.key) {
             self.read(head.queue);
         }
         Some(head)
@@ -227,7 +247,12 @@ impl<'a> QueueCursor<'a> {
                 .map(|(key, person)| (*key, Some((person, key)))),
         };
         if let Some((key, user)) = next {
-            self.heads.push(Reverse(Head { key, queue, user }));
+            self.heads.push(Reverse(Head {
+                key,
+                queue,
+                user,
+                is_passed: false,
+            }));
         }
     }
 }

@@ -25,6 +25,8 @@ pub struct PlannedUsage<'a> {
     dimension: QuotaDimension<'a>,
     positions: BTreeMap<&'a TenantName, usize>,
     cached: Vec<TenantUsage<'a>>,
+    /// Index of the tenant whose run is being tried. Most lookups are for it or its parent.
+    current: Option<usize>,
     /// Indexed like `cached`. `None` if no tenant has usage limits in the pool.
     limits: Option<Vec<TenantLimits<'a>>>,
     tokens: PlannedTokens,
@@ -70,6 +72,7 @@ impl<'a> PlannedUsage<'a> {
             no_starts: PlannedStarts::default(),
             positions: BTreeMap::new(),
             cached: Vec::new(),
+            current: None,
         }
     }
 
@@ -77,10 +80,21 @@ impl<'a> PlannedUsage<'a> {
         self.state.tenants()
     }
 
+    /// Speeds up the lookups of a cached tenant and its ancestors.
+    pub fn focus(&mut self, position: usize) {
+        self.current = Some(position);
+    }
+
+    fn position(&self, name: &TenantName) -> Option<usize> {
+        std::iter::successors(self.current, |position| self.cached[*position].parent)
+            .find(|position| self.cached[*position].tenant.name == *name)
+            .or_else(|| self.positions.get(name).copied())
+    }
+
     /// Caches a tenant and its ancestors. Returns the tenant's index, or `None` if it does not exist.
     pub fn load(&mut self, name: &TenantName) -> Option<usize> {
-        if let Some(position) = self.positions.get(name) {
-            return Some(*position);
+        if let Some(position) = self.position(name) {
+            return Some(position);
         }
 
         // The recursion ends, because the tenant tree has no cycles.
@@ -109,8 +123,8 @@ impl<'a> PlannedUsage<'a> {
 
     /// Returns the milli-GPUs of a tenant's subtree, including planned runs and those awaiting preempted runs' GPUs.
     pub fn used_milli(&self, tenant: &TenantName) -> u64 {
-        match self.positions.get(tenant) {
-            Some(position) => self.cached[*position].used_milli,
+        match self.position(tenant) {
+            Some(position) => self.cached[position].used_milli,
             None => self.state.used_on(tenant, self.dimension),
         }
     }

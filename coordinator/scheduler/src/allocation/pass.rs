@@ -415,6 +415,7 @@ impl<'a> Pass<'a> {
                 return;
             }
             let cursor = &mut cursors[position];
+            self.planned.focus(cursor.tenant);
             let Some(place) = cursor.peek(&self.planned) else {
                 // Should be unreachable. Remove the tenant so that the loop terminates.
                 order.set(&self.planned, phase, cursor.tenant, position, None);
