@@ -41,9 +41,12 @@ impl PoolCache {
 }
 
 /// Returns the pools in which the plan places a run, and the first-choice pools of those runs.
-fn changed_pools<'a>(state: &'a State, plan: &Plan) -> BTreeSet<&'a PoolName> {
+fn changed_pools<'a>(state: &'a State, plan: &Plan, pool_count: usize) -> BTreeSet<&'a PoolName> {
     let mut pools = BTreeSet::new();
     for placement in &plan.placements {
+        if pools.len() == pool_count {
+            break;
+        }
         let run = state.runs().get(&placement.run);
         pools.extend(run.and_then(|run| run.spec.pool.as_ref()));
         let node = placement.members.first();
@@ -79,7 +82,7 @@ impl Planner {
                 pass.place_fallbacks(tenants, &mut plan);
             }
         }
-        let changed = changed_pools(state, &plan);
+        let changed = changed_pools(state, &plan, passes.len());
         let mut searches = 0;
         for (pool, (mut pass, occupancy)) in passes {
             searches += pass.searches();
@@ -144,12 +147,12 @@ impl Planner {
             }
         }
         for PoolCache { inventory, .. } in self.pools.values_mut() {
-            for name in inventory.end_dry_run() {
-                if let Some(node) = state.nodes().get(&name) {
-                    inventory.refresh_node(node);
-                }
-            }
+            let mut touched = BTreeSet::from_iter(inventory.end_dry_run());
             for node in state.nodes_changed_after(self.index) {
+                touched.remove(&node.description.name);
+                inventory.refresh_node(node);
+            }
+            for node in touched.iter().filter_map(|name| state.nodes().get(name)) {
                 inventory.refresh_node(node);
             }
         }

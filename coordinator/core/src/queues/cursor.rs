@@ -7,7 +7,7 @@ use super::shape_queue::{OrderKey, ShapeQueue, UserQueues, UserShare, UserShares
 use super::types::QueuePosition;
 use platform_spec::UserName;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, btree_map, btree_set};
+use std::collections::{BinaryHeap, btree_map, btree_set};
 use std::ops::Bound;
 
 /// Later than the epoch of every real start.
@@ -16,13 +16,20 @@ const FIRST_PLANNED_EPOCH: u64 = 1 << 63;
 /// The starts that a plan has given to each person of a tenant.
 #[derive(Debug, Default)]
 pub struct PlannedStarts {
-    by_user: BTreeMap<UserName, UserShares>,
+    /// Sorted by name. A plan starts runs of only a few people in each tenant.
+    by_user: Vec<(UserName, UserShares)>,
     count: u64,
 }
 
 impl PlannedStarts {
     pub fn add(&mut self, person: &UserName, gpu_milli: u64) {
-        let shares = self.by_user.entry(person.clone()).or_default();
+        let position = self.search(person).unwrap_or_else(|position| {
+            self.by_user
+                .insert(position, (person.clone(), UserShares::default()));
+            position
+        });
+
+        let (_, shares) = &mut self.by_user[position];
         let share = if gpu_milli > 0 {
             &mut shares.with_gpus
         } else {
@@ -34,9 +41,16 @@ impl PlannedStarts {
     }
 
     pub fn gpu_milli(&self, person: &UserName) -> u64 {
-        self.by_user
-            .get(person)
+        self.get(person)
             .map_or(0, |shares| shares.with_gpus.gpu_milli)
+    }
+
+    fn get(&self, person: &UserName) -> Option<&UserShares> {
+        Some(&self.by_user[self.search(person).ok()?].1)
+    }
+
+    fn search(&self, person: &UserName) -> Result<usize, usize> {
+        self.by_user.binary_search_by(|(name, _)| name.cmp(person))
     }
 }
 
@@ -218,7 +232,7 @@ impl<'a> QueueCursor<'a> {
     /// Returns the share of the run's person, if planned starts affect it.
     fn planned_share(&self, head: &Head<'a>, planned: &PlannedStarts) -> Option<UserShare> {
         let (person, indexed) = head.user?;
-        let added = planned.by_user.get(person)?;
+        let added = planned.get(person)?;
         let (_, users) = self.user_of(head)?;
 
         let added = added.for_request(users.gpu_milli);

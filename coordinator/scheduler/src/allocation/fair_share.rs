@@ -80,6 +80,14 @@ impl<'a> PlannedUsage<'a> {
         self.state.tenants()
     }
 
+    /// Allocates room for `count` tenants at once.
+    pub fn reserve(&mut self, count: usize) {
+        self.cached.reserve(count);
+        if let Some(limits) = &mut self.limits {
+            limits.reserve(count);
+        }
+    }
+
     /// Speeds up the lookups of a cached tenant and its ancestors.
     pub fn focus(&mut self, position: usize) {
         self.current = Some(position);

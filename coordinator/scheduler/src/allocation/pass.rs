@@ -344,6 +344,7 @@ impl<'a> Pass<'a> {
         tenants: &'a BTreeMap<TenantName, ShapeQueues>,
         plan: &mut Plan,
     ) {
+        self.planned.reserve(self.state.tenants().len());
         let mut cursors: Vec<TenantCursor<'a>> = tenants
             .iter()
             .filter_map(|(tenant, queues)| {

@@ -9,7 +9,7 @@ use super::ranking::{ClassId, Ranking, TieBreaker};
 use super::shape::Shape;
 use super::topology::{self, Gang};
 use super::valuation::{self, DeviceNeeds, Valuation};
-use coordinator_admission::{DeviceTopology, NodeDescription};
+use coordinator_admission::NodeDescription;
 use coordinator_core::nodes::{DeviceGrants, Node};
 use coordinator_core::placement::RankPlacement;
 use coordinator_core::runs::Rank;
@@ -51,6 +51,7 @@ pub struct Inventory {
 }
 
 pub(super) struct NodeEntry {
+    description: Arc<NodeDescription>,
     pub(super) name: NodeName,
     /// Sort key that follows the order of node names.
     pub(super) order: u64,
@@ -59,8 +60,6 @@ pub(super) struct NodeEntry {
     pub(super) devices: Vec<FreeDevice>,
     /// Topology groups of each device, in slot order.
     pub(super) locations: Vec<Location>,
-    /// The reported topology from which `locations` was derived.
-    topology: Vec<DeviceTopology>,
     has_topology: bool,
     pub(super) rack: Option<u32>,
     cpu_milli: i64,
@@ -489,26 +488,20 @@ impl Inventory {
 
     fn is_up_to_date(&self, position: u32, node: &Node) -> bool {
         let free = &self.nodes[position as usize];
-        let layout = &self.catalogue.layouts[free.layout as usize];
         let description = &node.description;
-        layout.cpu_milli == description.cpu_milli
-            && layout.memory_mib == description.memory_mib
+
+        // An agent that registers again replaces the description, so a shared one is unchanged.
+        Arc::ptr_eq(&free.description, description)
             && free.cpu_milli == signed(description.cpu_milli) - signed(node.cpu_reserved_milli)
             && free.memory_mib == signed(description.memory_mib) - signed(node.memory_reserved_mib)
-            && free.devices.len() == description.devices.len()
-            && layout.runtimes == description.runtimes
-            && free.rack.is_some() == description.rack.is_some()
-            && free.rack == self.rack_of(description)
-            && (0..free.devices.len()).all(|at| {
-                let (device, grants) = (&description.devices[at], &node.devices[at]);
-                let cached = &free.devices[at];
-                let kind = &self.catalogue.kinds[usize::from(cached.kind)];
-                kind.memory_mib == device.memory_mib
-                    && kind.model == device.model
-                    && free.device_ids[at] == device.id
-                    && free.topology[at] == device.wiring
-                    && (cached.share_milli, cached.memory_mib) == free_of(device.memory_mib, grants)
-            })
+            && free
+                .devices
+                .iter()
+                .zip(&node.devices)
+                .all(|(cached, grants)| {
+                    let kind = &self.catalogue.kinds[usize::from(cached.kind)];
+                    (cached.share_milli, cached.memory_mib) == free_of(kind.memory_mib, grants)
+                })
     }
 
     pub(super) fn rack_of(&self, description: &NodeDescription) -> Option<u32> {
@@ -546,11 +539,11 @@ impl Inventory {
             self.racks.insert(rack.clone(), number);
         }
         Some(NodeEntry {
+            description: node.description.clone(),
             has_topology: locations
                 .iter()
                 .any(|location| *location != Location::default()),
             locations,
-            topology: description.devices.iter().map(|at| at.wiring).collect(),
             rack: self.rack_of(description),
             name: description.name.clone(),
             order: 0,

@@ -106,7 +106,7 @@ async fn limited_token_cannot_spend_outside_its_limits() {
         (
             "POST",
             "/v1/deployments".to_owned(),
-            json!({"model": "churn", "tags": {"team": PRIVATE}}),
+            json!({"model": "churn", "production": true, "tags": {"team": PRIVATE}}),
         ),
         ("DELETE", format!("/v1/budgets/{id}"), json!({})),
     ] {
