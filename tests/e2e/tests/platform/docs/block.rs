@@ -4,6 +4,20 @@ use platform_e2e::binary;
 use platform_e2e::platform::finish;
 use std::process::Command;
 
+/// Subcommands that are safe to retry.
+const READ_ONLY_COMMANDS: &[&str] = &[
+    "adoption",
+    "audit",
+    "cost",
+    "decisions",
+    "explain",
+    "list",
+    "ps",
+    "show",
+    "status",
+    "whoami",
+];
+
 #[derive(Debug, PartialEq)]
 pub struct Block {
     /// Line of the docs page on which the code block opens.
@@ -32,6 +46,26 @@ pub enum Action {
 pub struct Exchange {
     pub command: String,
     pub expected: Vec<String>,
+}
+
+impl Exchange {
+    /// Whether the command may be repeated until earlier commands, such as `run --detach`, have taken effect.
+    pub fn is_read_only(&self) -> bool {
+        let words: Vec<&str> = self
+            .command
+            .split_whitespace()
+            .take_while(|word| *word != "--")
+            .collect();
+        let ["platform", arguments @ ..] = &words[..] else {
+            return false;
+        };
+
+        arguments.contains(&"--dry-run")
+            || arguments
+                .iter()
+                .take(3)
+                .any(|word| READ_ONLY_COMMANDS.contains(word))
+    }
 }
 
 impl Block {
@@ -168,6 +202,23 @@ pub fn check(text: &str) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+#[test]
+fn only_queries_and_dry_runs_are_repeated() {
+    for (command, is_read_only) in [
+        ("platform runs show run-1", true),
+        ("platform run --gpus 2 --dry-run train.py", true),
+        ("platform run --gpus 2 train.py", false),
+        ("platform run -- ps --dry-run", false),
+        ("python3 submit.py --dry-run", false),
+    ] {
+        let exchange = Exchange {
+            command: command.to_owned(),
+            expected: Vec::new(),
+        };
+        assert_eq!(exchange.is_read_only(), is_read_only, "{command}");
+    }
 }
 
 #[test]

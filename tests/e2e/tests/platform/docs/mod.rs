@@ -7,7 +7,7 @@
 //! | fence | the test |
 //! |---|---|
 //! | `bash` or `sh` | runs it; every command must succeed |
-//! | `console` | runs the lines that begin with `$ `; a command must fail exactly where the page shows an `error:`. The other lines must be printed in this order. Numbers and times may differ, and `...` stands for lines left out. A command that only reads (`platform ps`, `... show`) is repeated until it prints them |
+//! | `console` | runs the lines that begin with `$ `; a command must fail exactly where the page shows an `error:`. The other lines must be printed in this order. Numbers and times may differ, and `...` stands for lines left out. A command that only reads (`platform ps`, `... show`, `--dry-run`) is repeated until it prints them |
 //! | `bash background` | runs it to the end of the page, as in a terminal of its own. Waits until a platform or coordinator started by it answers |
 //! | `bash administrator` | runs it as the platform's administrator, on one of the [`MEMBER_PAGES`] |
 //! | `bash needs=REASON` | does not run it ([`NEEDS`] has the reasons), and checks that `platform` has its commands and flags |
@@ -25,6 +25,10 @@ use block::{Action, Block, blocks};
 use shell::Shell;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Each page runs a platform of its own. All at once would starve each other and the tests next to this one.
+const CONCURRENT_PAGES: usize = 4;
 
 /// Allowed values of `needs=`, the reason why a block cannot run in this test.
 const NEEDS: &[&str] = &[
@@ -102,18 +106,23 @@ fn run(page: &str) -> Result<(), String> {
 
 #[test]
 fn documented_commands_run_as_shown() {
-    let failures: Vec<String> = std::thread::scope(|scope| {
-        let runs: Vec<_> = pages()
-            .into_iter()
-            .map(|page| (page.clone(), scope.spawn(move || run(&page))))
-            .collect();
-        let ended = runs.into_iter().map(|(page, run)| (page, run.join()));
-        let failed = ended.filter_map(|(page, ended)| match ended {
-            Ok(Ok(())) => None,
-            Ok(Err(reason)) => Some(format!("{page}, {reason}")),
-            Err(_) => Some(format!("{page}: see the panic above")),
-        });
-        failed.collect()
+    let pages = pages();
+    let next = AtomicUsize::new(0);
+    let run_remaining = || -> Vec<String> {
+        std::iter::from_fn(|| pages.get(next.fetch_add(1, Ordering::Relaxed)))
+            .filter_map(|page| match std::panic::catch_unwind(|| run(page)) {
+                Ok(Ok(())) => None,
+                Ok(Err(reason)) => Some(format!("{page}, {reason}")),
+                Err(_) => Some(format!("{page}: see the panic above")),
+            })
+            .collect()
+    };
+
+    let failures = std::thread::scope(|scope| {
+        let workers = [(); CONCURRENT_PAGES].map(|()| scope.spawn(run_remaining));
+        workers
+            .map(|worker| worker.join().expect("panics should be caught"))
+            .concat()
     });
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 }

@@ -18,19 +18,6 @@ use tempfile::TempDir;
 
 /// Default API and serving ports of `platform up`.
 const DEFAULT_PORTS: [u16; 2] = [7477, 7480];
-/// Subcommands that are safe to retry.
-const READ_ONLY_COMMANDS: &[&str] = &[
-    "adoption",
-    "audit",
-    "cost",
-    "decisions",
-    "explain",
-    "list",
-    "ps",
-    "show",
-    "status",
-    "whoami",
-];
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The shell that runs one docs page's commands. Dropping it kills all processes that they started.
@@ -141,9 +128,6 @@ impl Shell {
             .expected
             .iter()
             .any(|line| line.starts_with("error:"));
-        let mut words = command.split_whitespace();
-        let is_read_only = words.next() == Some("platform")
-            && words.take(3).any(|word| READ_ONLY_COMMANDS.contains(&word));
         let started = Instant::now();
         loop {
             let (code, printed) = self.step(command, "");
@@ -152,7 +136,7 @@ impl Shell {
                 None if (code != 0) != must_fail => format!("exited with {code}"),
                 None => return Ok(()),
             };
-            if !is_read_only || started.elapsed() > WAIT_TIMEOUT / 5 {
+            if !exchange.is_read_only() || started.elapsed() > WAIT_TIMEOUT / 5 {
                 return Err(format!("$ {command}\n{reason}\nactual output:\n{printed}"));
             }
             std::thread::sleep(RETRY_INTERVAL);
