@@ -9,6 +9,7 @@ use crate::completeness::may_start;
 use crate::eligibility::check_quota;
 use crate::fit::RankRequest;
 use crate::quota_tree::QuotaTree;
+use crate::usage_limits::Holdings;
 use coordinator_core::nodes::Node;
 use coordinator_core::runs::Run;
 use coordinator_core::state::State;
@@ -73,6 +74,13 @@ fn guaranteed_requests<'a>(
     else {
         return Vec::new();
     };
+    if Holdings::of_active_runs(state)
+        .exceeded(run, pool)
+        .is_some()
+    {
+        return Vec::new();
+    }
+
     // Production has its own invariant, I15, and first call on its tenant's quota.
     let is_own_replica = |other: &Run| other.tenant == run.tenant && other.spec.serving.is_some();
     if state.runs().values().any(|other| {

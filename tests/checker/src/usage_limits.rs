@@ -42,7 +42,7 @@ pub struct Holdings<'a> {
 }
 
 impl<'a> Holdings<'a> {
-    fn of_active_runs(state: &'a State) -> Self {
+    pub fn of_active_runs(state: &'a State) -> Self {
         let active = state
             .runs()
             .values()

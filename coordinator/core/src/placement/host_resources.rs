@@ -92,7 +92,7 @@ impl State {
             && (self.tenants.has_quotas(pool) || self.tenants.has_model_quotas(pool))
     }
 
-    /// Tells the submitter of a non-preemptible run without GPUs how far that protection goes.
+    /// Returns a warning that states how far a non-preemptible run without GPUs is protected.
     pub(crate) fn host_share_warning(
         &self,
         tenant: &TenantName,

@@ -6,10 +6,12 @@ use crate::candidates::nodes_of;
 use crate::fit::fits_without;
 use crate::placement::{Gang, Inventory, Placer};
 use crate::preemption::{ObstacleSearch, Obstacles, guaranteed_demands};
-use coordinator_admission::quotas::{self, QuotaStatus};
+use coordinator_admission::quotas::{self, LimitKind, QuotaStatus};
+use coordinator_admission::releases::Goal;
 use coordinator_core::commands::{self, Command, MoveFailure};
 use coordinator_core::deployments::{Release, ReplicaMove};
 use coordinator_core::nodes::Node;
+use coordinator_core::queues::{PlannedStarts, QueueCursor, ShapeQueue};
 use coordinator_core::quotas::CommittedQuota;
 use coordinator_core::runs::{Run, RunPhase};
 use coordinator_core::state::State;
@@ -52,7 +54,7 @@ pub(super) fn due_commands(state: &State, now_us: u64) -> Vec<Command> {
         let heads = tenants
             .values()
             .flat_map(|queues| queues.values())
-            .filter_map(|queue| state.runs().get(&queue.first()?.run()));
+            .filter_map(|queue| first_within_limits(state, pool, queue));
         let waiting: Vec<(&Run, RankDemand)> = heads
             .filter(|run| may_move_replicas(state, run, now_us))
             .flat_map(|run| {
@@ -72,6 +74,25 @@ pub(super) fn due_commands(state: &State, now_us: u64) -> Vec<Command> {
         );
     }
     due
+}
+
+/// Returns the run of `queue` that the planner would start next.
+fn first_within_limits<'a>(
+    state: &'a State,
+    pool: &PoolName,
+    queue: &ShapeQueue,
+) -> Option<&'a Run> {
+    let mut cursor = QueueCursor::new(std::iter::once(queue));
+    loop {
+        let run = state
+            .runs()
+            .get(&cursor.peek(&PlannedStarts::default())?.run())?;
+        match state.exceeded_usage_limit(run, pool) {
+            None => return Some(run),
+            Some(limit) if limit.excess.kind == LimitKind::UserGpus => cursor.skip_user(),
+            Some(_) => return None,
+        }
+    }
 }
 
 fn movable_replicas(state: &State, pool: &PoolName, now_us: u64) -> BTreeSet<RunId> {
@@ -195,11 +216,13 @@ impl<'a> SpareRoom<'a> {
 
     fn take(&mut self, replica: &Run) -> bool {
         let state = self.state;
-        let is_production = replica.spec.precedence().is_some();
+        let Some(release) = state.release_of_replica(replica) else {
+            return false;
+        };
+
+        let is_production = release.goal == Goal::Production;
         // At full quota, one of several replicas stops first and so frees quota for its replacement.
-        let can_stop_first = state
-            .release_of_replica(replica)
-            .is_some_and(|release| release.runs.len() > 1);
+        let can_stop_first = release.runs.len() > 1;
         let gets_first_call = is_production
             && (can_stop_first || CommittedQuota::without(state, |_| false).try_add(replica, 1));
 
@@ -225,7 +248,8 @@ impl<'a> SpareRoom<'a> {
         let demand = state.demand_in(self.pool, &replica.spec);
         may_start
             && (self.take_idle(replica, &demand)
-                || may_preempt && self.take_by_preemption(replica, &demand))
+                || may_preempt
+                    && self.take_by_preemption(&replacement_of(replica, release.goal), &demand))
     }
 
     fn take_idle(&mut self, replica: &Run, demand: &RankDemand) -> bool {
@@ -234,9 +258,7 @@ impl<'a> SpareRoom<'a> {
             .is_some()
     }
 
-    fn take_by_preemption(&mut self, replica: &Run, demand: &RankDemand) -> bool {
-        let mut replacement = replica.clone();
-        Arc::make_mut(&mut replacement.spec).preemptible = false;
+    fn take_by_preemption(&mut self, replacement: &Run, demand: &RankDemand) -> bool {
         let state = self.state;
 
         for position in 0..self.nodes.len() {
@@ -249,7 +271,7 @@ impl<'a> SpareRoom<'a> {
                 .filter(|run| {
                     state
                         .preemption_reason_with(
-                            (&replacement, demand),
+                            (replacement, demand),
                             run,
                             self.now_us,
                             |_, _| 0,
@@ -268,13 +290,25 @@ impl<'a> SpareRoom<'a> {
                         .live_ranks()
                         .for_each(|rank| self.inventory.release(rank));
                 }
-                if self.take_idle(replica, demand) {
+                if self.take_idle(replacement, demand) {
                     return true;
                 }
             }
         }
         false
     }
+}
+
+/// Returns the run that would replace `replica` within the quota. The replica's own precedence dates from its start,
+/// which may have been in staging or before an upgrade.
+fn replacement_of(replica: &Run, goal: Goal) -> Run {
+    let mut replacement = replica.clone();
+    let spec = Arc::make_mut(&mut replacement.spec);
+    spec.preemptible = false;
+    if let Some(serving) = &mut spec.serving {
+        serving.precedence = (goal == Goal::Production).then_some(Precedence::Recovery);
+    }
+    replacement
 }
 
 fn failure(state: &State, active: &ReplicaMove, now_us: u64) -> Option<MoveFailure> {

@@ -165,7 +165,7 @@ async fn department_admin_reads_the_uploads_of_a_child_tenant() {
         assert_eq!(get(&platform, path, &lead).await.0, 200);
         assert_eq!(get(&platform, path, &member).await.0, 404);
     }
-    // HEAD tells a client whether its own tenant can skip the upload.
+    // HEAD reports whether the client's own tenant can skip the upload.
     assert_eq!(platform.send("HEAD", &blob, &lead, Vec::new()).await.0, 404);
 }
 

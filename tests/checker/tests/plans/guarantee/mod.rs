@@ -1,4 +1,4 @@
-//! A run within its tenant's quota starts in bounded time, or is told which guaranteed runs are in its way (I16).
+//! A run within its tenant's quota starts in bounded time, or its explanation names the runs that block it (I16).
 
 mod cluster;
 mod neighbours;

@@ -1,8 +1,10 @@
 //! The guarantee next to generated neighbours, which use every resource flag and every kind of workload.
 
 use super::cluster::{Cluster, OWNER, STEPS, deploy};
+use coordinator_admission::quotas::UsageLimits;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::Event;
+use coordinator_fixtures::usage_limits::{set_limits, spent_by};
 use coordinator_fixtures::*;
 use fastrand::Rng;
 use platform_spec::services::WorkspaceOptions;
@@ -43,7 +45,13 @@ fn play(seed: u64, level: u32) -> Result<(), String> {
         advance(&mut cluster, 1)?;
     }
 
-    let events = cluster.world.accept(submit(owners_run(random)));
+    let wanted = owners_run(random);
+    if wanted.gpu_milli() <= 4000 && random.bool() {
+        add_colleague_at_limit(&mut cluster, &wanted);
+        advance(&mut cluster, 4)?;
+    }
+
+    let events = cluster.world.accept(submit(wanted));
     let [Event::RunQueued { run, .. }] = events[..] else {
         panic!("{events:?}");
     };
@@ -54,7 +62,7 @@ fn play(seed: u64, level: u32) -> Result<(), String> {
     advance(&mut cluster, STEPS)?;
 
     let explanation = cluster.explanation(run);
-    let is_told = [
+    let names_blockers = [
         "in its way: ",
         "reserved for run-",
         "for this run: run-",
@@ -62,11 +70,11 @@ fn play(seed: u64, level: u32) -> Result<(), String> {
     ]
     .iter()
     .any(|words| explanation.contains(words));
-    if cluster.is_active(run) || is_told {
+    if cluster.is_active(run) || names_blockers {
         return Ok(());
     }
     Err(format!(
-        "{run} is not told who is in its way\n{}",
+        "the explanation of {run} names no blocking run\n{}",
         cluster.describe()
     ))
 }
@@ -109,6 +117,21 @@ fn owners_run(random: &mut Rng) -> WorkloadSpec {
         gpu_model: (random.u8(..4) == 0).then(|| "A100".to_owned()),
         preemptible: random.bool(),
         ..gpus([1, 2, 4, 4][random.usize(..4)])
+    }
+}
+
+/// Queues a colleague's run like `wanted`, which their per-user limit holds back once their first run has started.
+fn add_colleague_at_limit(cluster: &mut Cluster, wanted: &WorkloadSpec) {
+    let limits = UsageLimits {
+        per_user_gpu_milli: Some(wanted.gpu_milli()),
+        ..UsageLimits::default()
+    };
+    cluster.world.accept(set_limits(OWNER, "default", limits));
+
+    for spec in [gpus(1), wanted.clone()] {
+        cluster
+            .world
+            .submit_for(OWNER, spent_by("colleague", None, spec));
     }
 }
 

@@ -1,12 +1,14 @@
 //! Each way in which one neighbour could keep a tenant from its quota.
 
 use super::cluster::{Cluster, OWNER, STEPS, deploy};
+use coordinator_admission::quotas::UsageLimits;
 use coordinator_admission::releases::Goal;
 use coordinator_core::commands::{self, Command};
 use coordinator_core::state::Event;
+use coordinator_fixtures::usage_limits::{set_limits, spent_by};
 use coordinator_fixtures::*;
 use platform_checker::Violation;
-use platform_spec::{FEATURE_LEVEL, QUOTAS_LEVEL, RunId, WorkloadSpec};
+use platform_spec::{FEATURE_LEVEL, PRODUCTION_LEVEL, QUOTAS_LEVEL, RunId, WorkloadSpec};
 use std::collections::BTreeMap;
 
 const NODE: &str = "8xA100-80G";
@@ -65,6 +67,14 @@ fn serving(level: u32, ads_limit: Option<u64>) -> Cluster {
     cluster.advance(4).unwrap();
     assert_eq!(ready_replicas(&cluster), [2, 2]);
     cluster
+}
+
+fn deploy_to_staging() -> Command {
+    let mut command = deploy("ads", "shop", 4);
+    if let Command::Deploy(deploy) = &mut command {
+        deploy.request.goal = Goal::Staging;
+    }
+    command
 }
 
 /// Returns the lowest number of ready replicas until `run` has started.
@@ -305,11 +315,7 @@ fn restart_spreads_replicas_that_have_moved_together() {
 fn staged_replicas_move_at_full_quota_or_among_borrowers() {
     for (quota, borrowers, min_ready) in [(4, 0, 3), (6, 12, 4)] {
         let mut cluster = cluster(FEATURE_LEVEL, 2, quota, None);
-        let mut command = deploy("ads", "shop", 4);
-        if let Command::Deploy(deploy) = &mut command {
-            deploy.request.goal = Goal::Staging;
-        }
-        cluster.world.accept(command);
+        cluster.world.accept(deploy_to_staging());
         cluster.advance(4).unwrap();
         for _ in 0..borrowers {
             cluster.world.submit_for("interns", gpus(1));
@@ -319,6 +325,53 @@ fn staged_replicas_move_at_full_quota_or_among_borrowers() {
         let run = cluster.world.submit_for(OWNER, gpus(8));
         assert_eq!(min_ready_until_start(&mut cluster, run), min_ready);
     }
+}
+
+#[test]
+fn production_replicas_move_whether_deployed_promoted_or_from_before_an_upgrade() {
+    let mut promoted = cluster(FEATURE_LEVEL, 2, 4, None);
+    for command in [deploy_to_staging(), deploy("ads", "shop", 4)] {
+        promoted.world.accept(command);
+        promoted.advance(4).unwrap();
+    }
+    let mut upgraded = serving(PRODUCTION_LEVEL - 1, None);
+    upgraded
+        .world
+        .accept(Command::AdoptRules(commands::AdoptRules {
+            level: FEATURE_LEVEL,
+        }));
+
+    for mut cluster in [serving(FEATURE_LEVEL, None), promoted, upgraded] {
+        for _ in 0..12 {
+            cluster.world.submit_for("interns", gpus(1));
+        }
+        cluster.advance(3).unwrap();
+
+        let run = cluster.world.submit_for(OWNER, gpus(8));
+        assert!(min_ready_until_start(&mut cluster, run) >= 3);
+    }
+}
+
+#[test]
+fn replicas_move_for_a_run_behind_a_colleague_at_their_limit() {
+    let mut cluster = serving(FEATURE_LEVEL, None);
+    let limits = UsageLimits {
+        per_user_gpu_milli: Some(8000),
+        ..UsageLimits::default()
+    };
+    cluster.world.accept(set_limits(OWNER, "default", limits));
+    cluster
+        .world
+        .submit_for(OWNER, spent_by("ana", None, gpus(1)));
+    cluster.advance(1).unwrap();
+
+    let [limited, run] = ["ana", "ben"].map(|person| {
+        cluster
+            .world
+            .submit_for(OWNER, spent_by(person, None, gpus(8)))
+    });
+    assert_eq!(min_ready_until_start(&mut cluster, run), 4);
+    assert!(!cluster.is_active(limited));
 }
 
 #[test]
