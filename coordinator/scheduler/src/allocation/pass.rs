@@ -647,7 +647,6 @@ impl<'a> Pass<'a> {
             data: (!run.spec.launch.data.is_empty()).then_some((self.state, run)),
             apart_from: &self.state.nodes_of_other_replicas(run, &plan.placements),
             packs: self.state.packs_replica(run),
-            excluded,
             ..Gang::of(run, &near)
         };
         let placer = Placer::new(self.state, self.now_us);

@@ -29,7 +29,7 @@ const ORDER_STEP: u64 = 1 << 32;
 /// choices as a new one, because nodes are ordered by name and a plan's tentative changes are tracked between
 /// [`Self::begin_dry_run`] and [`Self::end_dry_run`].
 pub struct Inventory {
-    pool: PoolName,
+    pub(super) pool: PoolName,
     pub(super) catalogue: Catalogue,
     pub(super) nodes: Vec<NodeEntry>,
     pub(super) positions: BTreeMap<NodeName, u32>,

@@ -1,4 +1,5 @@
 //! Places runs around advance reservations: off those that are closed to them, and first on their tenant's own.
+//! Also keeps them off the nodes that a replica move clears for another run.
 //!
 //! What is closed depends on the run, so the shared inventory withholds it only for the duration of one search.
 
@@ -53,6 +54,7 @@ impl<'a> Placer<'a> {
         gang: Gang<'_>,
     ) -> Option<Vec<RankPlacement>> {
         if self.state.advance_reservations().is_empty() {
+            let gang = self.outside_move(inventory, run, gang);
             return inventory.take(demand, gang);
         }
 
@@ -69,6 +71,7 @@ impl<'a> Placer<'a> {
         demand: &RankDemand,
         gang: Gang<'_>,
     ) -> Option<Vec<RankPlacement>> {
+        let gang = self.outside_move(inventory, run, gang);
         let unrestricted = inventory.choose(demand, gang)?;
         if let Some(ranks) = self.choose_in_own_reservations(inventory, run, demand, gang) {
             return Some(ranks);
@@ -85,6 +88,14 @@ impl<'a> Placer<'a> {
         let ranks = inventory.choose(demand, gang);
         self.set_withheld(inventory, run, false);
         ranks
+    }
+
+    fn outside_move<'g>(self, inventory: &Inventory, run: &Run, gang: Gang<'g>) -> Gang<'g>
+    where
+        'a: 'g,
+    {
+        let excluded = self.state.nodes_closed_by_move(run, &inventory.pool);
+        Gang { excluded, ..gang }
     }
 
     fn set_withheld(self, inventory: &mut Inventory, run: &Run, is_withheld: bool) {

@@ -13,7 +13,9 @@ use coordinator_core::nodes::Node;
 use coordinator_core::queues::{LAST_LEVEL, LevelSchedule};
 use coordinator_core::runs::{Run, StopReason};
 use coordinator_core::state::State;
-use platform_spec::{NodeName, PoolName, RankDemand, RunId, TenantName, WHOLE_DEVICE_MILLI};
+use platform_spec::{
+    NodeName, PoolName, QUOTAS_LEVEL, RankDemand, RunId, TenantName, WHOLE_DEVICE_MILLI,
+};
 use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -27,6 +29,14 @@ type Victim = (Loss, RunId);
 /// first two are lower bounds.
 type NodeOption<'a> = (Loss, usize, &'a NodeName, Option<Vec<Victim>>);
 
+/// What a search minimises.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Objective {
+    LostWork,
+    /// A borrower loses runs only until it is back at its quota, so small victims clear the most nodes.
+    PreemptedGpus,
+}
+
 /// A search for runs to preempt so that one waiting run gets the resources in `demand`.
 pub struct VictimSearch<'a> {
     state: &'a State,
@@ -35,6 +45,9 @@ pub struct VictimSearch<'a> {
     demand: &'a RankDemand,
     context: &'a PreemptionContext<'a>,
     order: VictimOrder,
+    objective: Objective,
+    /// Whether the search has chosen a victim. If not, the order of the choices cannot have made it fail.
+    has_chosen: bool,
     restraint: Option<Restraint<'a>>,
     /// For each tenant that was open to preemption when the search began, which of its runs may be preempted.
     rules: BTreeMap<&'a TenantName, VictimRule>,
@@ -66,6 +79,8 @@ impl<'a> VictimSearch<'a> {
                 age_bound: state.time_sharing_bound(pool),
                 now_us,
             },
+            objective: Objective::LostWork,
+            has_chosen: false,
             rules: BTreeMap::new(),
             restraint: None,
             exchange: None,
@@ -96,7 +111,10 @@ impl<'a> VictimSearch<'a> {
         if self.rules.is_empty() {
             return None;
         }
-        let mut found = self.search()?;
+        let Some(mut found) = self.search() else {
+            return self.search_smallest_first();
+        };
+
         let runs = self.state.runs();
         let sweeps = found
             .0
@@ -118,6 +136,25 @@ impl<'a> VictimSearch<'a> {
             .filter_map(|id| runs.get(id))
             .any(|run| self.has_worse_trial_on_taken_node(run));
         (!should_wait).then_some(found)
+    }
+
+    /// Repeats a failed search for a run within its quota. The cheapest victim may be so large that its tenant owes no
+    /// second one.
+    fn search_smallest_first(&mut self) -> Option<(Vec<RunId>, BTreeSet<NodeName>)> {
+        if !self.has_chosen || self.state.rules() < QUOTAS_LEVEL || !self.is_within_quota() {
+            return None;
+        }
+
+        self.objective = Objective::PreemptedGpus;
+        self.freed = self.context.freed.clone();
+        self.search()
+    }
+
+    fn is_within_quota(&self) -> bool {
+        self.state
+            .is_within_quota(self.run, self.demand, |dimension, name| {
+                self.context.promised.on(dimension, name)
+            })
     }
 
     /// Returns whether a worse trial than `victim` was left out only because a plan gives each node to one preemptor.
@@ -317,7 +354,11 @@ impl<'a> VictimSearch<'a> {
         self.replan_at_us = search.replan_at_us;
         let nodes = self.state.nodes();
         let to_option = |(loss, count, name): (_, _, &NodeName)| {
-            Some(Reverse((loss, count, nodes.get_key_value(name)?.0, None)))
+            let bound = match self.objective {
+                Objective::LostWork => loss,
+                Objective::PreemptedGpus => Loss::default(),
+            };
+            Some(Reverse((bound, count, nodes.get_key_value(name)?.0, None)))
         };
         listed.into_iter().filter_map(to_option).collect()
     }
@@ -389,12 +430,7 @@ impl<'a> VictimSearch<'a> {
         }
 
         // Borrowers on the rest of a reserved node must still yield to a quota.
-        if !self
-            .state
-            .is_within_quota(self.run, self.demand, |dimension, name| {
-                self.context.promised.on(dimension, name)
-            })
-        {
+        if !self.is_within_quota() {
             return None;
         }
         for (device, grants) in node
@@ -432,6 +468,11 @@ impl<'a> VictimSearch<'a> {
     }
 
     fn victim(&self, run: &Run) -> Victim {
+        if self.objective == Objective::PreemptedGpus {
+            let work = run.held_milli().into();
+            return (Loss { tier: 0, work }, run.id);
+        }
+
         let of_trial = self.exchange.as_ref().and_then(|one| one.tier(run));
         let ordinary = || LevelSchedule::of(run).map_or(0, |live| self.order.tier(&live));
         let loss = Loss {
@@ -501,6 +542,7 @@ impl<'a> VictimSearch<'a> {
             return false;
         }
         self.freed.count_victim(self.state, run, true);
+        self.has_chosen = true;
         chosen.push(victim);
         true
     }

@@ -25,6 +25,14 @@ fn guarantee_holds_next_to_generated_neighbours() {
     assert_eq!(failures.len(), 0);
 }
 
+/// With these seeds, a neighbour that has preempted a run finds room only where replicas have left.
+#[test]
+fn waiting_preemptor_is_not_nominated_to_a_node_that_a_move_clears() {
+    for seed in [983, 2136, 2312, 3573] {
+        assert_eq!(play(seed, FEATURE_LEVEL), Ok(()), "seed {seed}");
+    }
+}
+
 #[test]
 fn guarantee_fails_under_the_rules_of_level_22() {
     let mut failures = (0..60).filter_map(|seed| play(seed, QUOTAS_LEVEL - 1).err());

@@ -202,6 +202,29 @@ fn reservation_that_waits_for_guaranteed_runs_does_not_shield_borrowers() {
 }
 
 #[test]
+fn gang_reclaims_small_runs_if_the_cheapest_victim_would_be_the_only_one() {
+    let set_up = |level| {
+        let mut cluster = cluster(level, 3, 8, None);
+        // Their CPUs keep the small runs on different nodes.
+        for _ in 0..2 {
+            cluster.world.submit_for("ads", cpus(40, gpus(1)));
+        }
+        cluster.advance(1).unwrap();
+
+        cluster.world.now_us += 3_600_000_000;
+        cluster.world.submit_for("ads", gpus(8));
+        cluster
+    };
+    assert_mended(
+        set_up,
+        &WorkloadSpec {
+            nodes: 2,
+            ..gpus(8)
+        },
+    );
+}
+
+#[test]
 fn guaranteed_run_in_the_way_is_named() {
     let mut cluster = cluster(FEATURE_LEVEL, 1, 2, None);
     let unrelated = cluster.world.submit_for("ads", gpus(1));
